@@ -2,7 +2,8 @@
 //!
 //! - `balsa-bench` runs Balsa and another etcd alternately under the same loads and compares their performance. It
 //!   starts the servers itself. It also counts the instructions of hot paths, for which it calls the crates below the
-//!   server directly. Started by `cargo xtask bench`; docs/performance.md explains the results.
+//!   server directly, and the system calls of a write. Started by `cargo xtask bench`;
+//!   docs/performance.md explains the results.
 //! - `benchmark` measures servers that are running already, with the commands of etcd's tool of the same name;
 //!   docs/tools.md describes it.
 //!
@@ -46,6 +47,8 @@
 #[macro_use]
 extern crate cli;
 
+mod baseline;
+mod calls;
 mod certificates;
 mod chart;
 mod command;

@@ -34,7 +34,8 @@ cargo xtask bench [options] [scenario …]     all scenarios except pods-*, unle
 
   --profile NAME   only run one scenario on Balsa and print a CPU profile (needs perf)
   --instructions   only count the instructions of the hot paths and compare them with the baseline
-  --bless          with --instructions: update the baseline";
+  --calls          only count the system calls of a write and compare them with the baseline (needs strace)
+  --bless          with --instructions or --calls: update the baseline";
 
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -63,6 +64,7 @@ pub struct Options {
     pub from: Option<PathBuf>,
     pub profile: Option<String>,
     pub instructions: bool,
+    pub calls: bool,
     pub bless: bool,
     /// Internal: runs a library path `times` times, for callgrind.
     pub path: Option<String>,
@@ -96,6 +98,7 @@ impl Options {
             from: None,
             profile: None,
             instructions: false,
+            calls: false,
             bless: false,
             path: None,
             times: 0,
@@ -125,6 +128,7 @@ impl Options {
                 "--from" => options.from = Some(operand()?.into()),
                 "--profile" => options.profile = Some(operand()?),
                 "--instructions" => options.instructions = true,
+                "--calls" => options.calls = true,
                 "--bless" => options.bless = true,
                 "--path" => options.path = Some(operand()?),
                 "--times" => options.times = operand()?.parse()?,
@@ -139,6 +143,9 @@ impl Options {
                 }
                 _ => return Err(format!("no such option or scenario: {arg}\n\n{USAGE}").into()),
             }
+        }
+        if options.calls && options.instructions {
+            return Err("run --calls and --instructions one after the other".into());
         }
         if options.results && options.scenarios.is_empty() {
             options.scenarios.extend(results::SCENARIOS.iter().map(|(name, ..)| (*name).to_owned()));

@@ -8,7 +8,9 @@ use crate::options::{Options, USAGE};
 use crate::report::{FLOOR, Figure, Report, Sample, format_number};
 use crate::run_info::RunInfo;
 use crate::scenario::{Env, SCENARIOS, STAGES, Scenario};
-use crate::{Result, certificates, floor, instructions, paired, plot, profile, reference, results, scenario};
+use crate::{
+    Result, calls, certificates, floor, instructions, paired, plot, profile, reference, results, scenario,
+};
 
 /// Runs the program with its command line.
 pub fn main() -> ExitCode {
@@ -41,6 +43,9 @@ fn run(options: &Options) -> Result<()> {
 
     let tls_dir = tempfile::Builder::new().prefix("balsa-bench-tls-").tempdir()?;
     certificates::prepare(tls_dir.path())?;
+    if options.calls {
+        return calls::run(options);
+    }
     if let Some(scenario) = &options.profile {
         return profile(options, scenario);
     }

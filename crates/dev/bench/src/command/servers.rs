@@ -13,7 +13,7 @@ use tls::ClientFiles;
 use crate::Result;
 use crate::encryption::Encryption;
 use crate::request;
-use crate::wire::{Client, Target};
+use crate::wire::{Client, FlowControl, Target};
 
 /// Returns the servers behind `endpoints`, with the connection settings of the flags.
 pub fn targets(flags: &Flags, endpoints: &[String]) -> Result<Vec<Target>> {
@@ -51,7 +51,13 @@ fn connect_to(flags: &Flags, endpoints: &[String], token: Option<Arc<str>>) -> R
         let encryption = || Encryption::new(&files).map(Arc::new);
         let encryption = url.scheme.is_secure().then(encryption).transpose();
         let encryption = encryption.map_err(|error| format!("bad tls config: {error}"))?;
-        Ok(Target { address: url.host, dial_timeout, encryption, token: token.clone() })
+        Ok(Target {
+            address: url.host,
+            dial_timeout,
+            encryption,
+            token: token.clone(),
+            flow_control: FlowControl::Wide,
+        })
     };
     endpoints.iter().map(target).collect()
 }

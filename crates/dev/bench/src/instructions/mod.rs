@@ -4,7 +4,6 @@
 //! Library paths run in this program on one thread, and their counts are exact. Server paths run in the release binary
 //! with one client. Their counts include periodic work of the server, so the minimum of three runs is used.
 
-mod baseline;
 pub mod library;
 mod server;
 
@@ -12,8 +11,21 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use crate::baseline::BaselineFile;
 use crate::{Result, reference};
-use baseline::Baseline;
+
+pub const BASELINE: BaselineFile = BaselineFile {
+    name: "instructions.txt",
+    head: "# Instructions per operation of the hot paths. `cargo xtask bench --instructions` compares with this \
+           file; --bless\n# updates it.\n",
+    unit: "instructions",
+    tolerance,
+};
+
+/// Maximum growth of a library path in percent.
+const TOLERANCE_PERCENT: u64 = 5;
+/// The same for a path through the whole server, whose threads interleave differently in every run.
+const SERVER_TOLERANCE_PERCENT: u64 = 20;
 
 /// Number of runs of a server path.
 const SERVER_RUNS: usize = 3;
@@ -75,7 +87,13 @@ pub fn run(balsa: Option<PathBuf>, bless: bool) -> Result<()> {
         let count = |times| server::count(path, &etcd, times);
         record(path.name, path.description, per_operation(path.times, SERVER_RUNS, count)?);
     }
-    if bless { baseline::write(&counted) } else { Baseline::read()?.compare(&counted) }
+    if bless { BASELINE.write(&counted) } else { BASELINE.read()?.compare(&counted) }
+}
+
+fn tolerance(name: &str, before: u64) -> u64 {
+    let is_server_path = server::PATHS.iter().any(|path| path.name == name);
+    let percent = if is_server_path { SERVER_TOLERANCE_PERCENT } else { TOLERANCE_PERCENT };
+    before * percent / 100
 }
 
 /// Returns the instructions per operation: the difference between runs with `2 * times` and `times` operations, each

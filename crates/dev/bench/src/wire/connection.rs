@@ -17,6 +17,27 @@ const WINDOW: u32 = 16 << 20;
 /// Initial window size of RFC 9113.
 const WINDOW_INITIAL: u32 = 65_535;
 const INPUT_BYTES: usize = 64 << 10;
+/// Payload of the ping with which grpc-go estimates the bandwidth (`bdp_estimator.go`).
+const BANDWIDTH_PING: &[u8] = &[2, 4, 16, 16, 9, 14, 7, 7];
+
+/// How a client manages its receive windows.
+#[derive(Clone, Copy, PartialEq)]
+pub enum FlowControl {
+    /// Large windows, and no pings.
+    Wide,
+    /// Like grpc-go under a light load: the windows keep their initial size, and data causes a window update and a
+    /// ping, unless a ping is outstanding.
+    GrpcGo,
+}
+
+impl FlowControl {
+    fn is_update_due(self, received_bytes: u32) -> bool {
+        match self {
+            FlowControl::Wide => received_bytes > WINDOW / 2,
+            FlowControl::GrpcGo => received_bytes >= WINDOW_INITIAL / 4,
+        }
+    }
+}
 
 pub struct Connection {
     socket: Socket,
@@ -36,6 +57,8 @@ pub struct Connection {
     stream_window: i64,
     /// Bytes received since the last WINDOW_UPDATE.
     received: u32,
+    flow_control: FlowControl,
+    is_ping_outstanding: bool,
     /// DATA frames that exceed the send window: stream, payload, whether the frame ends the stream.
     blocked: VecDeque<(u32, Vec<u8>, bool)>,
 }
@@ -45,9 +68,14 @@ impl Connection {
         let socket = Socket::connect(target, Protocol::Http2)?;
         socket.stream().set_nonblocking(true)?;
         let mut output = frame::PREFACE.to_vec();
-        let settings = [(setting::ENABLE_PUSH, 0), (setting::INITIAL_WINDOW_SIZE, WINDOW)];
-        frame::push_settings(&mut output, &settings);
-        push_window_update(&mut output, 0, WINDOW - WINDOW_INITIAL);
+        match target.flow_control {
+            FlowControl::Wide => {
+                let settings = [(setting::ENABLE_PUSH, 0), (setting::INITIAL_WINDOW_SIZE, WINDOW)];
+                frame::push_settings(&mut output, &settings);
+                push_window_update(&mut output, 0, WINDOW - WINDOW_INITIAL);
+            }
+            FlowControl::GrpcGo => frame::push_settings(&mut output, &[]),
+        }
         Ok(Connection {
             socket,
             authority: target.address.clone(),
@@ -64,6 +92,8 @@ impl Connection {
             window: i64::from(WINDOW_INITIAL),
             stream_window: i64::from(WINDOW_INITIAL),
             received: 0,
+            flow_control: target.flow_control,
+            is_ping_outstanding: false,
             blocked: VecDeque::new(),
         })
     }
@@ -118,6 +148,7 @@ impl Connection {
             kind::PING if !frame.has(flag::ACK) => {
                 frame::push(&mut self.output, kind::PING, flag::ACK, 0, &[frame.payload]);
             }
+            kind::PING if frame.payload == BANDWIDTH_PING => self.is_ping_outstanding = false,
             kind::WINDOW_UPDATE => self.handle_window_update(frame.stream, frame.number()?),
             kind::GOAWAY => return Err(format!("the server sent GOAWAY, code {}", frame.number()?)),
             kind::CONTINUATION => return Err("CONTINUATION frames are not supported".into()),
@@ -132,18 +163,29 @@ impl Connection {
     fn handle_data(&mut self, frame: &Frame<'_>, events: &mut Vec<Event>) -> Result<(), String> {
         let length = frame.payload.len() as u32;
         self.received += length;
-        if self.received > WINDOW / 2 {
+        if self.flow_control.is_update_due(self.received) {
             push_window_update(&mut self.output, 0, std::mem::take(&mut self.received));
+        }
+        if self.flow_control == FlowControl::GrpcGo && !self.is_ping_outstanding {
+            self.push_bandwidth_ping();
         }
         let Some(stream) = self.streams.iter_mut().find(|stream| stream.id == frame.stream) else {
             return Ok(());
         };
         stream.received += length;
-        if stream.received > WINDOW / 2 {
+        if self.flow_control.is_update_due(stream.received) {
             push_window_update(&mut self.output, stream.id, std::mem::take(&mut stream.received));
         }
         stream.data(frame.content()?, self.keep_bodies, events);
         Ok(())
+    }
+
+    fn push_bandwidth_ping(&mut self) {
+        if self.received > 0 {
+            push_window_update(&mut self.output, 0, std::mem::take(&mut self.received));
+        }
+        frame::push(&mut self.output, kind::PING, 0, 0, &[BANDWIDTH_PING]);
+        self.is_ping_outstanding = true;
     }
 
     fn handle_headers(&mut self, frame: &Frame<'_>) -> Result<(), String> {
@@ -240,4 +282,35 @@ impl Transport for Connection {
 
 fn push_window_update(output: &mut Vec<u8>, stream: u32, increment: u32) {
     frame::push(output, kind::WINDOW_UPDATE, 0, stream, &[&increment.to_be_bytes()]);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn data_causes_one_bandwidth_ping_at_a_time() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let target = Target { flow_control: FlowControl::GrpcGo, encryption: None, ..Target::from(port) };
+        let mut connection = Connection::open(&target, false).unwrap();
+        let mut reply_to = |frame: &Frame<'_>| {
+            connection.output.clear();
+            connection.handle(frame, &mut Vec::new()).unwrap();
+            connection.output.clone()
+        };
+        let update_and_ping = |increment| {
+            let mut bytes = Vec::new();
+            push_window_update(&mut bytes, 0, increment);
+            frame::push(&mut bytes, kind::PING, 0, 0, &[BANDWIDTH_PING]);
+            bytes
+        };
+        let data = Frame { kind: kind::DATA, flags: 0, stream: 1, payload: &[0; 5] };
+        let ack = Frame { kind: kind::PING, flags: flag::ACK, stream: 0, payload: BANDWIDTH_PING };
+
+        assert_eq!(reply_to(&data), update_and_ping(5));
+        assert!(reply_to(&data).is_empty());
+        assert!(reply_to(&ack).is_empty());
+        assert_eq!(reply_to(&data), update_and_ping(10));
+    }
 }

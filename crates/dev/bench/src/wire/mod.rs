@@ -15,6 +15,7 @@ use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
 use connection::Connection;
+pub use connection::FlowControl;
 use http1::Http1Connection;
 use poller::Poller;
 pub use socket::Socket;

@@ -2,6 +2,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::FlowControl;
 use crate::certificates;
 use crate::encryption::Encryption;
 
@@ -15,6 +16,7 @@ pub struct Target {
     pub encryption: Option<Arc<Encryption>>,
     /// Authentication token for all calls.
     pub token: Option<Arc<str>>,
+    pub flow_control: FlowControl,
 }
 
 impl Target {
@@ -29,6 +31,12 @@ impl From<u16> for Target {
     /// Returns a server that this program has started on a local port.
     fn from(port: u16) -> Target {
         let encryption = certificates::client().cloned();
-        Target { address: format!("127.0.0.1:{port}"), dial_timeout: None, encryption, token: None }
+        Target {
+            address: format!("127.0.0.1:{port}"),
+            dial_timeout: None,
+            encryption,
+            token: None,
+            flow_control: FlowControl::Wide,
+        }
     }
 }

@@ -1,26 +1,25 @@
-//! The baseline in `instructions.txt`, and the comparison with it.
+//! Counts that are checked in, and the comparison with them.
 use std::fmt::Write;
 use std::path::PathBuf;
 
 use crate::Result;
 
-/// Maximum growth of a library path in percent. If a path shrinks by as much, a new baseline is suggested.
-const TOLERANCE_PERCENT: u64 = 5;
-/// The same for a path through the whole server, whose threads interleave differently in every run.
-const SERVER_TOLERANCE_PERCENT: u64 = 20;
-
-const HEAD: &str = "\
-# Instructions per operation of the hot paths. `cargo xtask bench --instructions` compares with this file; --bless
-# updates it.
-";
-
-pub struct Baseline {
-    compiler: String,
-    counts: Vec<(String, u64)>,
+/// A file with counts in the directory of this crate.
+#[derive(Clone, Copy)]
+pub struct BaselineFile {
+    pub name: &'static str,
+    /// The comment at the start of the file.
+    pub head: &'static str,
+    pub unit: &'static str,
+    /// Returns by how much a count may grow, given its name and its baseline. If it shrinks by more, a new baseline is
+    /// suggested.
+    pub tolerance: fn(&str, u64) -> u64,
 }
 
-fn file() -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("instructions.txt")
+pub struct Baseline {
+    file: BaselineFile,
+    compiler: String,
+    counts: Vec<(String, u64)>,
 }
 
 /// Returns the version of the compiler.
@@ -29,21 +28,25 @@ fn compiler() -> String {
     output.map_or_else(|_| String::new(), |o| String::from_utf8_lossy(&o.stdout).trim().to_owned())
 }
 
-pub fn write(counted: &[(&str, u64)]) -> Result<()> {
-    let mut text = format!("{HEAD}compiler {}\n", compiler());
-    for (name, count) in counted {
-        let _ = writeln!(text, "{name} {count}");
-    }
-    Ok(std::fs::write(file(), text)?)
-}
-
-impl Baseline {
-    pub fn read() -> Result<Baseline> {
-        Baseline::parse(&std::fs::read_to_string(file())?)
+impl BaselineFile {
+    fn path(self) -> PathBuf {
+        PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(self.name)
     }
 
-    fn parse(text: &str) -> Result<Baseline> {
-        let mut baseline = Baseline { compiler: String::new(), counts: Vec::new() };
+    pub fn write(self, counted: &[(&str, u64)]) -> Result<()> {
+        let mut text = format!("{}compiler {}\n", self.head, compiler());
+        for (name, count) in counted {
+            let _ = writeln!(text, "{name} {count}");
+        }
+        Ok(std::fs::write(self.path(), text)?)
+    }
+
+    pub fn read(self) -> Result<Baseline> {
+        self.parse(&std::fs::read_to_string(self.path())?)
+    }
+
+    fn parse(self, text: &str) -> Result<Baseline> {
+        let mut baseline = Baseline { file: self, compiler: String::new(), counts: Vec::new() };
         for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
             match line.split_once(' ') {
                 Some(("compiler", name)) => baseline.compiler = name.to_owned(),
@@ -53,23 +56,25 @@ impl Baseline {
         }
         Ok(baseline)
     }
+}
 
-    /// Returns an error if a path has grown by more than the tolerance or is not in the baseline.
+impl Baseline {
+    /// Returns an error if a count has grown by more than the tolerance or is not in the baseline.
     pub fn compare(&self, counted: &[(&str, u64)]) -> Result<()> {
+        let unit = self.file.unit;
         let mut grown = Vec::new();
         for (name, now) in counted {
             let Some((_, before)) = self.counts.iter().find(|(known, _)| known == name) else {
                 grown.push(format!("{name}: not in the baseline; add it with --bless"));
                 continue;
             };
-            let is_server_path = super::server::PATHS.iter().any(|path| path.name == *name);
-            let tolerance = if is_server_path { SERVER_TOLERANCE_PERCENT } else { TOLERANCE_PERCENT };
+            let tolerance = (self.file.tolerance)(name, *before);
             let percent = (*now as f64 / *before as f64 - 1.0) * 100.0;
-            if *now * 100 > before * (100 + tolerance) {
-                grown.push(format!("{name}: {before} → {now} instructions, {percent:+.1} %"));
-            } else if *now * 100 < before * (100 - tolerance) {
+            if *now > before + tolerance {
+                grown.push(format!("{name}: {before} → {now} {unit}, {percent:+.1} %"));
+            } else if now + tolerance < *before {
                 eprintln!(
-                    "{name}: {before} → {now} instructions, {percent:+.1} %; update the baseline with --bless"
+                    "{name}: {before} → {now} {unit}, {percent:+.1} %; update the baseline with --bless"
                 );
             }
         }
@@ -80,17 +85,17 @@ impl Baseline {
         if compiler != self.compiler {
             grown.push(format!("(the baseline was made with {}, this is {compiler})", self.compiler));
         }
-        Err(format!("instruction counts exceed the baseline:\n{}", grown.join("\n")).into())
+        Err(format!("counts exceed the baseline in {}:\n{}", self.file.name, grown.join("\n")).into())
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use crate::instructions::BASELINE;
 
     #[test]
     fn growth_above_the_tolerance_is_an_error() {
-        let baseline = Baseline::parse("# x\ncompiler rustc 1\napply-put 1000\nget 200\n").unwrap();
+        let baseline = BASELINE.parse("# x\ncompiler rustc 1\napply-put 1000\nget 200\n").unwrap();
         assert!(baseline.compare(&[("apply-put", 1050), ("get", 20)]).is_ok());
         let error = baseline.compare(&[("apply-put", 1051), ("get", 240)]).unwrap_err().to_string();
         assert!(error.contains("apply-put: 1000 → 1051 instructions, +5.1 %"), "{error}");
@@ -101,12 +106,12 @@ mod tests {
 
     #[test]
     fn path_without_a_baseline_is_an_error() {
-        assert!(Baseline::parse("put 1\n").unwrap().compare(&[("got", 1)]).is_err());
-        assert!(Baseline::parse("put\n").is_err());
+        assert!(BASELINE.parse("put 1\n").unwrap().compare(&[("got", 1)]).is_err());
+        assert!(BASELINE.parse("put\n").is_err());
     }
 
     #[test]
     fn checked_in_baseline_is_valid() {
-        assert!(!Baseline::read().unwrap().counts.is_empty());
+        assert!(!BASELINE.read().unwrap().counts.is_empty());
     }
 }
