@@ -259,7 +259,7 @@ fn uncovered_image(deleted: u64) -> Vec<u8> {
 fn defragmentation_never_grows_a_full_file_past_its_quota() {
     let image = uncovered_image(0);
     let quota_bytes = image.len() as u64 + 1024;
-    let mut db = Db::with_quota(&image, quota_bytes);
+    let db = Db::with_quota(&image, quota_bytes);
     db.backend.start_defragment();
     while db.backend.is_defragmenting() {
         db.backend.committer().commit_sealed().unwrap();
