@@ -312,7 +312,7 @@ pub enum Socket {
     /// A connection through a Unix socket.
     Unix(UnixStream),
     /// A TLS connection on top of one of the others.
-    Tls(Box<tls::ServerStream<Socket>>),
+    Tls(Box<tls::ServerStream<tls::LongReads<Socket>>>),
 }
 
 impl Socket {

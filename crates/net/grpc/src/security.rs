@@ -43,7 +43,7 @@ impl Security {
             }
         };
         // Box the future, because the handshake needs much more memory than the connection afterwards.
-        match Box::pin(acceptor.accept(socket, remote.address())).await {
+        match Box::pin(acceptor.accept(tls::LongReads::new(socket), remote.address())).await {
             Ok((stream, certificate)) => Some((Socket::Tls(Box::new(stream)), certificate)),
             Err(rejected) => {
                 log_rejection(role, remote, rejected);

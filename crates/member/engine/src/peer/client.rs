@@ -174,7 +174,7 @@ impl Dialer {
         if url.scheme != Scheme::Https {
             return Ok((Box::new(socket), host));
         }
-        let handshake = Box::pin(self.tls.connector()?.connect(socket, url.host_name()));
+        let handshake = Box::pin(self.tls.connector()?.connect(tls::LongReads::new(socket), url.host_name()));
         let stream =
             tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await.map_err(|_| Error::Timeout)??;
         Ok((Box::new(stream), host))

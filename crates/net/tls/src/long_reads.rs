@@ -1,0 +1,106 @@
+//! A socket that is read in long pieces. rustls asks for only 4 KiB at a time, which is less than a pod of Kubernetes.
+
+use std::cell::Cell;
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+const READ_BYTES: usize = 32 << 10;
+
+thread_local! {
+    /// Unlike with a `BufReader`, an idle connection has no buffer of its own.
+    static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
+
+/// The socket below a TLS session.
+#[derive(Debug)]
+pub struct LongReads<S> {
+    socket: S,
+    /// The part of the last read that the caller had no room for.
+    rest: io::Cursor<Vec<u8>>,
+}
+
+impl<S> LongReads<S> {
+    /// Wraps a socket before the handshake.
+    pub fn new(socket: S) -> LongReads<S> {
+        LongReads { socket, rest: io::Cursor::default() }
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for LongReads<S> {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let LongReads { socket, rest } = self.get_mut();
+        if !rest.get_ref().is_empty() {
+            let result = Pin::new(&mut *rest).poll_read(cx, buf);
+            if rest.position() == rest.get_ref().len() as u64 {
+                *rest = io::Cursor::default();
+            }
+            return result;
+        }
+
+        let mut buffer = BUFFER.take();
+        buffer.reserve(READ_BYTES);
+        let mut long = ReadBuf::uninit(buffer.spare_capacity_mut());
+        let result = Pin::new(socket).poll_read(cx, &mut long);
+
+        let (now, later) = long.filled().split_at(long.filled().len().min(buf.remaining()));
+        buf.put_slice(now);
+        *rest = io::Cursor::new(later.to_vec());
+        BUFFER.set(buffer);
+        result
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for LongReads<S> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.socket).poll_write(cx, buf)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.socket).poll_write_vectored(cx, bufs)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.socket.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncReadExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn short_reads_of_two_sockets_return_their_own_bytes_in_order() {
+        let sent = [251, 241].map(|period| Vec::from_iter((0..100_000_u32).map(|n| (n % period) as u8)));
+        let mut sockets = sent.each_ref().map(|bytes| LongReads::new(&bytes[..]));
+        let mut received = [Vec::new(), Vec::new()];
+        for round in 0..30 {
+            for (socket, received) in sockets.iter_mut().zip(&mut received) {
+                let mut piece = [0; 4000];
+                let len = socket.read(&mut piece).await.unwrap();
+                received.extend_from_slice(&piece[..len]);
+            }
+            if round < 8 {
+                assert_eq!(sockets[0].socket.len(), 100_000 - READ_BYTES, "the socket was read once");
+            }
+        }
+        assert_eq!(received, sent);
+        assert_eq!(sockets[0].rest.get_ref().capacity(), 0);
+    }
+}
