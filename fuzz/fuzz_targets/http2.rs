@@ -288,7 +288,7 @@ fuzz_target!(|input: &[u8]| {
             match event {
                 Event::Request { head, .. } => assert!(!head.path.is_empty()),
                 Event::Data { stream, bytes, .. } => held.push((stream, bytes.len())),
-                Event::Reset { .. } | Event::Ping => {}
+                Event::Reset { .. } | Event::Ping | Event::BandwidthPing => {}
             }
         }
         assert!(server.streams() <= 20);

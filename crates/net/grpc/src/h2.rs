@@ -19,6 +19,7 @@ use http2::{Connection, Event, OUTPUT_MAX, Reason, StreamId, StreamMap};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::time::{Instant, Sleep};
 
+use super::bandwidth_ping::BandwidthPings;
 use super::connections::{ConnectionHandle, Limits, Notice, STALL_TIMEOUT_MIN};
 use super::keepalive::{Action, Keepalive};
 use super::listener::Client;
@@ -115,6 +116,7 @@ pub struct Http2Connection<S> {
     released_capacity: Arc<ReleasedCapacity>,
     released: Vec<(StreamId, usize)>,
     keepalive: Keepalive,
+    bandwidth_pings: BandwidthPings,
     /// End of the interval in which rapid resets are counted.
     interval_end: Instant,
     /// Waits for `interval_end` after too many of them.
@@ -167,6 +169,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
             released_capacity: Arc::default(),
             released: Vec::new(),
             keepalive: Keepalive::new(&limits),
+            bandwidth_pings: BandwidthPings::default(),
             interval_end: Instant::now(),
             pause: None,
             handle,
@@ -236,6 +239,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
                 Event::Data { stream, bytes, end } => self.push_data(stream, bytes, end),
                 Event::Reset { stream } => self.remove_stream(stream),
                 Event::Ping => self.check_ping_rate(),
+                Event::BandwidthPing => self.receive_bandwidth_ping(),
             }
         }
         drop(rest);
@@ -253,6 +257,20 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
 
     fn report(&self, limit: Limit) {
         self.handle.report(limit, self.client.remote);
+    }
+
+    fn receive_bandwidth_ping(&mut self) {
+        if self.bandwidth_pings.receive(self.connection.send_flow(), self.keepalive.last_read()) {
+            self.connection.acknowledge_bandwidth_ping();
+        }
+        self.acknowledge_due_ping();
+        self.check_ping_rate();
+    }
+
+    fn acknowledge_due_ping(&mut self) {
+        if self.bandwidth_pings.take_due(self.connection.send_flow(), Instant::now) {
+            self.connection.acknowledge_bandwidth_ping();
+        }
     }
 
     /// Ends the connection if the client pings too often. As in etcd, clients with TLS may ping at any rate.
@@ -469,6 +487,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
 
     /// Writes the output to the socket, and returns whether all of it has left. Fails if the connection is closed.
     fn write_output(&mut self, cx: &mut Context<'_>) -> Result<bool, Closed> {
+        self.acknowledge_due_ping();
         while self.connection.output_len() > 0 {
             let mut slices = [IoSlice::new(&[]); WRITE_SLICES];
             let count = self.connection.output(&mut slices);
@@ -482,6 +501,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
                         self.keepalive.on_read();
                     }
                     self.connection.consume_output(sent);
+                    self.acknowledge_due_ping();
                     self.handle.memory().count_transferred(sent);
                 }
             }

@@ -4,7 +4,9 @@
 //! Start reading at [`server`]. A [`server::Service`] gets each request with its head and body. [`methods`] finds the
 //! method of a path, [`frame`] reads the messages, and [`response_body`] sends the response.
 
+mod bandwidth_ping;
 pub mod connections;
+pub mod deadline;
 mod dismissals;
 pub mod frame;
 pub mod gzip;

@@ -22,6 +22,8 @@ const WINDOW_MAX: i64 = 0x7fff_ffff;
 const WINDOW_DEFAULT: i64 = 65_535;
 /// Identifier of the setting for the windows of streams.
 const INITIAL_WINDOW_SIZE: u16 = 4;
+/// Payload of an [`Event::BandwidthPing`].
+const BANDWIDTH_PING: [u8; 8] = [2, 4, 16, 16, 9, 14, 7, 7];
 /// Default size of the output buffer above which data stays queued in its stream. See
 /// [`set_output_max`](Connection::set_output_max).
 pub const OUTPUT_MAX: usize = 256 * 1024;
@@ -73,6 +75,20 @@ pub enum Event {
     },
     /// A ping was received. Its acknowledgement is queued already.
     Ping,
+    /// A ping was received with which gRPC for Go measures the bandwidth. The caller chooses when to
+    /// [acknowledge](Connection::acknowledge_bandwidth_ping) it.
+    BandwidthPing,
+}
+
+/// The flow of data to the client.
+#[derive(Clone, Copy, Debug)]
+pub struct SendFlow {
+    /// Payload of all DATA frames so far.
+    pub sent_bytes: u64,
+    /// Window that the client grants to each stream.
+    pub window_bytes: u64,
+    /// Whether a window is exhausted.
+    pub is_blocked: bool,
 }
 
 /// Server side of a connection.
@@ -171,6 +187,27 @@ impl Connection {
             frame::put_head(out, 8, frame::PING, 0, 0);
             out.put_slice(&[0; 8]);
         });
+    }
+
+    /// Queues the acknowledgement of an [`Event::BandwidthPing`].
+    pub fn acknowledge_bandwidth_ping(&mut self) {
+        self.acknowledge_ping(&BANDWIDTH_PING);
+    }
+
+    fn acknowledge_ping(&mut self, payload: &[u8]) {
+        self.output.put(|out| {
+            frame::put_head(out, 8, frame::PING, frame::ACK, 0);
+            out.put_slice(payload);
+        });
+    }
+
+    /// Returns the state of the client's flow control.
+    pub fn send_flow(&self) -> SendFlow {
+        SendFlow {
+            sent_bytes: self.output.data_bytes,
+            window_bytes: self.send_window_initial.unsigned_abs(),
+            is_blocked: self.send_window <= 0 || !self.blocked.is_empty(),
+        }
     }
 
     /// Returns the number of acknowledged pings.

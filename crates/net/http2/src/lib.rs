@@ -12,7 +12,7 @@ pub mod hpack;
 mod output;
 mod stream;
 
-pub use connection::{Connection, Event, Limits, OUTPUT_MAX};
+pub use connection::{Connection, Event, Limits, OUTPUT_MAX, SendFlow};
 pub use frame::{PREFACE, Reason};
 pub use head::Head;
 pub use stream::{StreamId, StreamMap};

@@ -19,6 +19,8 @@ pub(crate) struct Output {
     len: usize,
     /// Set when a HEADERS or DATA frame is appended.
     pub has_response_frames: bool,
+    /// Payload of all DATA frames that were ever appended.
+    pub data_bytes: u64,
 }
 
 impl Output {

@@ -329,9 +329,9 @@ fn run(
     match deadline {
         None => Box::pin(work.map(end)),
         Some(at) => Box::pin(async move {
-            let in_time = match at <= Instant::now() {
-                true => None,
-                false => tokio::time::timeout_at(at, work).await.ok(),
+            let in_time = match grpc::deadline::arm(at) {
+                true => tokio::time::timeout_at(at, work).await.ok(),
+                false => None,
             };
             end(in_time.unwrap_or(StreamResponse::Status(status::DEADLINE)))
         }),

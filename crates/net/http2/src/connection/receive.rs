@@ -352,10 +352,11 @@ impl Connection {
             self.pongs += 1;
             return Ok(());
         }
-        self.output.put(|out| {
-            frame::put_head(out, 8, frame::PING, frame::ACK, 0);
-            out.put_slice(payload);
-        });
+        if payload == super::BANDWIDTH_PING {
+            events.push(Event::BandwidthPing);
+            return Ok(());
+        }
+        self.acknowledge_ping(payload);
         events.push(Event::Ping);
         Ok(())
     }

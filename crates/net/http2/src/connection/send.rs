@@ -221,6 +221,7 @@ impl Connection {
 /// Writes part of a body that fits into one frame.
 fn put_data(output: &mut Output, id: StreamId, bytes: Bytes) {
     output.has_response_frames = true;
+    output.data_bytes += bytes.len() as u64;
     output.put(|out| frame::put_head(out, bytes.len(), frame::DATA, 0, id));
     output.push(bytes);
 }

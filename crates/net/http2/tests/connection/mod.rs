@@ -120,6 +120,7 @@ fn describe(event: &Event) -> String {
         }
         Event::Reset { stream } => format!("reset {stream}"),
         Event::Ping => "ping".into(),
+        Event::BandwidthPing => "bandwidth ping".into(),
     }
 }
 
