@@ -155,6 +155,13 @@ impl Waiters {
         self.slot(id).lock().take_if(|waiter| waiter.id == id)
     }
 
+    /// Passes a result straight to its task. For a task outside the event loops, a batch would be a detour.
+    pub fn complete(&self, id: u64, result: RequestResult) {
+        if let Some(waiter) = self.remove(id) {
+            waiter.complete(result);
+        }
+    }
+
     /// Starts a batch of results that are sent together.
     pub fn batch(&self) -> Batch<'_> {
         self.batch_in(Buffers::default())

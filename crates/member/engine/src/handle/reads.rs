@@ -89,7 +89,9 @@ impl ReadRounds {
                 .waiters
                 .register(&engine.ids)
                 .ok_or_else(|| engine.stats.overloaded(crate::limits::ACTIVE_REQUESTS))?;
-            engine.push(Input::ReadIndex { id: pending.id() })?;
+            for input in engine.raft.step_on_caller(vec![Input::ReadIndex { id: pending.id() }], false) {
+                engine.push(input)?;
+            }
             tokio::select! {
                 result = pending.wait() => match result {
                     RequestResult::ReadAt(index) => {

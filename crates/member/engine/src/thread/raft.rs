@@ -398,10 +398,13 @@ impl Raft {
                 }
                 Work::Respond { reads, failed } => {
                     self.leases.observe_log(self.consensus.node().raft());
-                    let mut batch = self.waiters.batch();
                     for read in reads {
-                        batch.add(read.id, RequestResult::ReadAt(read.index.0));
+                        self.waiters.complete(read.id, RequestResult::ReadAt(read.index.0));
                     }
+                    if failed.is_empty() {
+                        continue;
+                    }
+                    let mut batch = self.waiters.batch();
                     for (id, reason) in failed {
                         batch.add(id, RequestResult::Refused(reason));
                     }
