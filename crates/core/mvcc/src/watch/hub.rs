@@ -369,6 +369,13 @@ impl WatchHub {
         Ok(())
     }
 
+    /// Returns a stream with a synced watcher of a key in the batch. Without one, [`WatchHub::notify`] reads no record.
+    pub fn stream_for(&self, batch: &EventBatch) -> Option<StreamId> {
+        let mut found = None;
+        batch.for_each_key(|key| self.ranges.visit(key, |serial| found = Some(serial)));
+        Some(self.watchers.get(&found?)?.stream)
+    }
+
     /// Returns the limit on the previous records that synced watchers get for a revision. With more, they lag, and reserve
     /// the memory first. So streams that are not read cannot collect long lists.
     fn free_list_bytes(&mut self) -> usize {

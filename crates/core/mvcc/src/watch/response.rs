@@ -233,14 +233,15 @@ impl Refusal {
     }
 }
 
-/// Merges consecutive responses with events for one watcher, which saves its client much work. A few stay apart, so that a
+/// Merges queued responses with events for one watcher, which saves its client much work. A few stay apart, so that a
 /// client that keeps up gets each revision in its own response, as from etcd.
-pub fn merge(outputs: Vec<WatchOutput>) -> Vec<WatchOutput> {
+pub fn merge(mut outputs: Vec<WatchOutput>) -> Vec<WatchOutput> {
     const RESPONSES_MIN: usize = 6;
     const BYTES_MAX: usize = 256 << 10;
     if outputs.len() < RESPONSES_MIN {
         return outputs;
     }
+    group_by_watcher(&mut outputs);
     let (mut merged, mut rest) = (Vec::new(), outputs.into_iter());
     while let Some(first) = rest.as_slice().first() {
         let (mut lists, mut bytes) = (Vec::new(), 0);
@@ -265,6 +266,19 @@ pub fn merge(outputs: Vec<WatchOutput>) -> Vec<WatchOutput> {
         }
     }
     merged
+}
+
+/// Brings the events of each watcher together, where those of several watchers alternate in a long backlog. No event
+/// passes a response that could concern its watcher.
+fn group_by_watcher(outputs: &mut [WatchOutput]) {
+    /// Go etcd keeps the order between the watchers of a stream until this many responses wait.
+    const BACKLOG_MIN: usize = 128;
+
+    let is_barrier =
+        |output: &WatchOutput| !matches!(output.kind, Kind::Events { .. }) || !output.others.is_empty();
+    for backlog in outputs.split_mut(is_barrier).filter(|backlog| backlog.len() > BACKLOG_MIN) {
+        backlog.sort_by_key(|output| output.watch_id);
+    }
 }
 
 /// Splits the events of a response into fragments, each as long as possible with an encoded size below `limit_bytes`,

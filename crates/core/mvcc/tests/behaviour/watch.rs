@@ -13,6 +13,7 @@ use crate::fixture::{RandomKeys, Store, for_seeds, kv_of, long_tests_enabled};
 use crate::model::{Model, random_txn, within};
 
 mod large;
+mod merge;
 
 const STREAM: StreamId = StreamId(7);
 
@@ -944,25 +945,4 @@ fn every_watcher_receives_its_events_once_and_in_order() {
             assert_eq!(received, expected, "watcher {id} of {stream:?}: {:?}", watcher.spec);
         }
     });
-}
-
-#[test]
-fn many_queued_responses_of_a_watcher_become_one() {
-    let mut store = Store::new();
-    let ids = [[1; 7], [2, 2, 1, 1, 1, 1, 1]].concat();
-    let outputs = ids.into_iter().map(|watch_id| {
-        let batch = store.put("key", "value");
-        let events = mvcc::watch::EventList::new(batch.events().to_vec()).into();
-        WatchOutput {
-            watch_id,
-            others: vec![],
-            revision: batch.revision,
-            kind: Kind::Events { events, fragment: false },
-        }
-    });
-    let outputs = Vec::from_iter(outputs);
-    let merged = mvcc::watch::merge(outputs.clone());
-    let Kind::Events { events, .. } = &merged[0].kind else { panic!("{merged:?}") };
-    assert!(events.iter().map(|event| event.mod_revision).eq(2..=8));
-    assert_eq!((merged[0].revision, &merged[1..]), (8, &outputs[7..]));
 }

@@ -1,8 +1,8 @@
 //! The watch thread: runs the [`WatchHub`]. It takes event batches from the apply thread, reads old events from the
 //! store for lagging watchers, and sends responses to the watch streams.
 //!
-//! A few events for a few watchers are distributed by an event loop instead, which must wake anyway to send them
-//! (docs/decisions/0012).
+//! A few events for a few watchers are distributed by their event loop instead, which must wake anyway to send them.
+//! Events without a watcher wake nobody (docs/decisions/0012).
 //!
 //! Limits: the hub buffers up to 16 MiB of responses per stream, and at most [`RESPONSE_BATCHES_MAX`] batches of responses
 //! wait for the connection of a stream. If the queue of event batches is full, batches are dropped, and the watchers
@@ -50,8 +50,6 @@ const UNRESERVED_BYTES_MIN: usize = 16 << 10;
 /// Limits on the events that an event loop distributes at a time, and on the watchers of the hub while it does.
 const INLINE_EVENTS_MAX: usize = 8;
 const INLINE_WATCHERS_MAX: usize = 512;
-/// Value of [`Shared::distributor`] that stands for the watch thread.
-const WATCH_THREAD: usize = usize::MAX;
 
 enum Job {
     /// Wakes the thread, because events were queued or the auth state has changed. The thread checks both whenever it
@@ -87,8 +85,6 @@ struct Shared {
     queues: Vec<Queue>,
     /// `None` after the watch thread has ended.
     state: Mutex<Option<WatchThread>>,
-    /// The event loop that is woken for a few events, or [`WATCH_THREAD`].
-    distributor: AtomicUsize,
     failure: Failure,
 }
 
@@ -164,7 +160,6 @@ impl Hub {
             batches: Vec::new(),
             batches_bytes: outboxes_bytes / BATCHES_PER_BUDGET,
             outgoing: queues.iter().map(|_| Vec::new()).collect(),
-            last_loop: WATCH_THREAD,
             counted: Instant::now(),
             watchers: 0,
             stats,
@@ -177,7 +172,6 @@ impl Hub {
             )),
             queues,
             state: Mutex::new(Some(state)),
-            distributor: AtomicUsize::new(WATCH_THREAD),
             failure: failure.clone(),
         });
         let hub = Hub { jobs, shared: shared.clone() };
@@ -192,17 +186,17 @@ impl Hub {
     /// the events from the store. Must be called after the revisions of the events were published.
     pub fn notify(&self, batches: &mut Vec<Arc<EventBatch>>) {
         let Some(last) = batches.last() else { return };
-        let (revision, are_few) = (last.revision, are_few(batches));
-        if self.shared.events.lock().push(batches, revision, |batch| batch.put_bytes()) {
-            match self.shared.queues.get(self.shared.distributor.load(Ordering::Relaxed)) {
-                Some(queue) if are_few => {
-                    queue.must_distribute.store(true, Ordering::Release);
-                    queue.arrived.notify_one();
-                }
-                _ => self.push(Job::Wake),
-            }
+        let revision = last.revision;
+        let must_wake = self.shared.events.lock().push(batches, revision, |batch| batch.put_bytes());
+        if must_wake && !self.distribute_on_caller(false) {
+            self.push(Job::Wake);
         }
         batches.clear();
+    }
+
+    /// Returns whether a watch stream is open.
+    pub(crate) fn has_streams(&self) -> bool {
+        self.shared.events.lock().has_streams()
     }
 
     /// Reports that the store was replaced by a snapshot at `revision`. Watchers read missing events from the store.
@@ -259,7 +253,7 @@ impl Hub {
         let mut batches = Vec::new();
         loop {
             queue.arrived.notified().await;
-            if queue.must_distribute.swap(false, Ordering::AcqRel) && !self.distribute_on_caller() {
+            if queue.must_distribute.swap(false, Ordering::AcqRel) && !self.distribute_on_caller(true) {
                 self.push(Job::Wake);
             }
             std::mem::swap(&mut *queue.batches.lock(), &mut batches);
@@ -270,13 +264,25 @@ impl Hub {
     }
 
     /// Distributes the queued events if that is quick. Returns false if work is left for the watch thread.
-    fn distribute_on_caller(&self) -> bool {
-        let Some(mut state) = self.shared.state.try_lock() else { return false };
-        let Some(state) = state.as_mut().filter(|state| !state.hub.has_lagging()) else { return false };
+    ///
+    /// Watchers may need previous records from the disk. Unless the caller `may_read`, it therefore leaves events that
+    /// have a watcher to that watcher's event loop.
+    fn distribute_on_caller(&self, may_read: bool) -> bool {
+        let Some(mut held) = self.shared.state.try_lock() else { return false };
+        let Some(state) = held.as_mut().filter(|state| state.is_quick()) else { return false };
         let mut events = self.shared.events.lock();
         if !are_few(events.batches()) {
             return false;
         }
+        if !may_read && let Some(at) = state.event_loop_for(events.batches()) {
+            // The event loop needs the locks as soon as it wakes.
+            drop((events, held));
+            let queue = &self.shared.queues[at];
+            queue.must_distribute.store(true, Ordering::Release);
+            queue.arrived.notify_one();
+            return true;
+        }
+
         let missed = events.take(&mut state.batches);
         drop(events);
         let distributed = self.shared.check(state.distribute(missed));
@@ -442,8 +448,6 @@ struct WatchThread {
     batches_bytes: usize,
     /// Batches of the current round, by event loop.
     outgoing: Vec<Vec<ResponseBatch>>,
-    /// The event loop that got the latest responses, and probably gets the next ones.
-    last_loop: usize,
     /// When the watchers were counted.
     counted: Instant,
     /// Upper bound on the number of watchers.
@@ -472,6 +476,17 @@ fn run(jobs: &Receiver<Job>, shared: &Shared) {
 }
 
 impl WatchThread {
+    /// Returns whether a few events take less time than waking the watch thread.
+    fn is_quick(&self) -> bool {
+        self.watchers.max(self.streams.len()) <= INLINE_WATCHERS_MAX && !self.hub.has_lagging()
+    }
+
+    /// Returns the event loop of some watcher of these events.
+    fn event_loop_for(&self, batches: &[Arc<EventBatch>]) -> Option<usize> {
+        let stream = batches.iter().find_map(|batch| self.hub.stream_for(batch))?;
+        Some(self.streams.get(&stream).map_or(0, |output| output.at))
+    }
+
     fn round(&mut self, jobs: &mut Vec<Job>, shared: &Shared) -> Result<(), mvcc::Error> {
         let missed = shared.events.lock().take(&mut self.batches);
         self.distribute(missed)?;
@@ -619,7 +634,7 @@ impl WatchThread {
         }
     }
 
-    /// Ends a round: sends its responses, wakes each event loop once, and chooses who distributes the next events.
+    /// Ends a round: sends its responses, and wakes each event loop once.
     fn send(&mut self, shared: &Shared) {
         for (stream, bytes) in self.hub.take_memory_requests() {
             self.streams.entry(stream).and_modify(|output| output.needed_bytes = Some(bytes));
@@ -628,11 +643,10 @@ impl WatchThread {
         for stream in self.hub.take_ready() {
             self.deliver(stream);
         }
-        for (at, (batches, queue)) in self.outgoing.iter_mut().zip(&shared.queues).enumerate() {
+        for (batches, queue) in self.outgoing.iter_mut().zip(&shared.queues) {
             if !batches.is_empty() {
                 queue.batches.lock().append(batches);
                 queue.arrived.notify_one();
-                self.last_loop = at;
             }
         }
         if self.counted.elapsed() >= COUNT_INTERVAL {
@@ -640,7 +654,5 @@ impl WatchThread {
             (self.counted, self.watchers) = (Instant::now(), stats.watchers);
             self.stats.set_watch_gauges(stats);
         }
-        let is_quick = self.watchers <= INLINE_WATCHERS_MAX && !self.hub.has_lagging();
-        shared.distributor.store(if is_quick { self.last_loop } else { WATCH_THREAD }, Ordering::Relaxed);
     }
 }
