@@ -552,6 +552,17 @@ impl Applier {
         })
     }
 
+    /// Returns whether the running compaction may be slowed down: no other one waits for it, and both the quota and the
+    /// disk have room for the data to double meanwhile.
+    pub fn can_compaction_wait(&self) -> bool {
+        let file = self.store.reader();
+        let used_bytes = file.size_in_use_bytes();
+        let Database { disk, dir, .. } = &self.database;
+        !self.store.is_maintenance_overdue()
+            && file.quota_bytes().is_none_or(|quota| used_bytes < quota / 2)
+            && disk.free_bytes(dir).is_ok_and(|free| free > disk::with_reserve(used_bytes))
+    }
+
     /// Processes at most `budget` records of a compaction. `read` passes its work to another thread. After an error the
     /// process must exit.
     pub fn compact(&mut self, budget: usize, read: impl FnOnce(CompactionRead)) -> Result<Compaction, Fatal> {

@@ -3,6 +3,8 @@
 //! The thread alternates between a *round*, which executes the queued jobs, and a *turn* for compactions. A turn normally
 //! has one step. A member under full load has few and long rounds, so overdue compactions get as much time as the
 //! entries. While entries are [deferred](crate::DeferredJobs), they get all of it.
+//!
+//! While CPU time is short, a compaction [gives way](CompactionPace::give_way) to watches and their clients.
 
 use std::time::Duration;
 
@@ -14,6 +16,10 @@ use crate::Compaction;
 const READ_POLL: Duration = Duration::from_micros(100);
 /// Limit on a turn. A round may also have been long because it has stalled.
 const TURN_MAX: Duration = Duration::from_millis(200);
+/// Pause after a step that gives way. A step takes about a millisecond.
+const GIVE_WAY_PAUSE: Duration = Duration::from_millis(8);
+/// The longest interval between two compactions that is expected: that of Kubernetes.
+const PERIOD_MAX: Duration = Duration::from_secs(300);
 /// Time after which a step is tried again on a full disk.
 const FULL_DISK_PAUSE: Duration = Duration::from_secs(1);
 
@@ -27,6 +33,8 @@ pub struct CompactionPace {
     is_step_delayed: bool,
     is_pausing: bool,
     turn_end: Duration,
+    started_at: Option<Duration>,
+    gives_way_until: Duration,
 }
 
 impl CompactionPace {
@@ -39,12 +47,24 @@ impl CompactionPace {
             is_step_delayed: false,
             is_pausing: false,
             turn_end: Duration::ZERO,
+            started_at: None,
+            gives_way_until: Duration::ZERO,
         }
     }
 
     /// Schedules the first step. See [`crate::ApplyOutput::starts_compaction`].
     pub fn start(&mut self, now: Duration) {
         self.next_step = Some(now);
+        let period = self.started_at.replace(now).map_or(PERIOD_MAX, |before| now - before);
+        self.gives_way_until = now + period.min(PERIOD_MAX) / 2;
+    }
+
+    /// Pauses after the step that was just recorded, because watches need the CPU. That ends halfway to the next
+    /// compaction, so that this one does not become overdue. See [`crate::Applier::can_compaction_wait`].
+    pub fn give_way(&mut self, now: Duration) {
+        if self.is_pausing && now < self.gives_way_until {
+            self.next_step = self.next_step.max(Some(now + GIVE_WAY_PAUSE));
+        }
     }
 
     /// Ends a pause between two batches, because entries wait for the compaction.
@@ -115,5 +135,18 @@ mod tests {
             now = pace.next_step().unwrap();
         }
         assert_eq!(now, Duration::from_millis(600));
+    }
+
+    #[test]
+    fn compaction_gives_way_for_half_of_its_period() {
+        let mut pace = CompactionPace::new(1000, Duration::ZERO);
+        pace.start(Duration::ZERO);
+        pace.start(Duration::from_secs(60));
+        let pauses = [60, 89, 90].map(Duration::from_secs).map(|now| {
+            pace.record_step(Compaction::Unfinished, 1000, now, now);
+            pace.give_way(now);
+            pace.next_step().unwrap() - now
+        });
+        assert_eq!(pauses, [GIVE_WAY_PAUSE, GIVE_WAY_PAUSE, Duration::ZERO]);
     }
 }

@@ -182,10 +182,9 @@ pub fn assemble(parts: Parts, restored: RestoredMember) -> Result<(Arc<Engine>, 
         stats: parts.stats.clone(),
     };
 
-    let (interval, to_apply) = (parts.config.commit_interval(), threads.apply.clone());
+    let to_apply = threads.apply.clone();
     let (stats, failure) = (parts.stats.clone(), parts.failure.clone());
-    let run_commit =
-        move || commit::run(committer, &synced, interval, commit_jobs, to_apply, &stats, &failure);
+    let run_commit = move || commit::run(committer, &synced, commit_jobs, to_apply, &stats, &failure);
     let (to_wal, stats, failure) = (threads.wal.clone(), parts.stats.clone(), parts.failure.clone());
     let to_raft = threads.raft.clone();
     let run_snap = move || snap::run(files, snap_jobs, to_wal, &to_raft, &stats, &failure);
@@ -329,6 +328,7 @@ fn new_apply(
         on_token_change: parts.hooks.on_token_change.clone(),
         peers: Box::new(engine.peers.clone()),
         removed: Box::new(move || removed.notify_one()),
+        commit_interval: config.commit_interval(),
         warn_after: config.warning_apply_duration,
         pace: replica::CompactionPace::new(config.compaction_batch(), config.compaction_pause()),
         epoch: std::time::Instant::now(),

@@ -20,6 +20,7 @@ use store::{ApplyError, ConfChangeOutcome};
 
 use super::background::Background;
 use super::compaction_log::CompactionLog;
+use super::cpu_pressure::CpuPressure;
 use super::mailbox::{Receiver, Sender};
 use super::{jobs, synced};
 use crate::applied::AppliedState;
@@ -63,6 +64,8 @@ pub struct Apply {
     pub peers: Box<dyn PeerConnections>,
     /// Called when this member was removed from the cluster.
     pub removed: Box<dyn Fn() + Send>,
+    /// Time from a change to [`ControlJob::IntervalPassed`].
+    pub commit_interval: Duration,
     /// Entries that take longer are logged.
     pub warn_after: Duration,
     /// Schedules the steps of compactions.
@@ -93,6 +96,9 @@ pub struct State {
     results: ApplyResults<Arc<Waiter>>,
     /// Reusable buffers for responses.
     buffers: Buffers,
+    /// End of the commit interval, while one is running.
+    interval_end: Option<Instant>,
+    cpu: CpuPressure,
     /// Start of the current compaction.
     compaction_begun: Option<Instant>,
     compaction_log: CompactionLog,
@@ -109,6 +115,9 @@ pub fn run(apply: Arc<Mutex<Apply>>, work: Receiver<jobs::Apply>) {
         let mut locked = apply.lock();
         let must_stop = locked.unless_failed(|apply| {
             let start = Instant::now();
+            if apply.state.interval_end.take_if(|end| *end <= start).is_some() {
+                jobs.insert(0, jobs::Apply::Step(ControlJob::IntervalPassed.into()));
+            }
             let due = apply.state.deferred.take_due(apply.applier.store());
             let must_stop = apply.round(due.into_iter().map(jobs::Apply::Step).chain(jobs.drain(..)))?;
             if !must_stop {
@@ -121,12 +130,13 @@ pub fn run(apply: Arc<Mutex<Apply>>, work: Receiver<jobs::Apply>) {
         }
         let next_step = locked.pace.wake_at().map(|at| locked.epoch + at);
         let has_due_jobs = locked.state.deferred.is_due(locked.applier.store());
+        let wake_at = next_step.into_iter().chain(locked.state.interval_end).min();
         drop(locked);
         if has_due_jobs || next_step.is_some_and(|at| at <= Instant::now()) {
             turns.give_way();
             work.take_now(&mut jobs);
         } else {
-            work.take(&mut jobs, next_step);
+            work.take(&mut jobs, wake_at);
         }
     }
 }
@@ -145,10 +155,11 @@ impl Apply {
 
     /// Executes a job on the caller's thread while the apply thread sleeps. `jobs` is the queue of the apply thread.
     pub fn apply_on_caller(&mut self, job: ApplyJob, jobs: &Sender<jobs::Apply>) {
-        let before = self.pace.next_step();
+        let timers = |apply: &Apply| (apply.pace.next_step(), apply.state.interval_end);
+        let before = timers(self);
         self.unless_failed(|apply| apply.round([jobs::Apply::Step(job)]));
-        if self.pace.next_step() != before {
-            let _ = jobs.push(jobs::Apply::Compact);
+        if timers(self) != before {
+            let _ = jobs.push(jobs::Apply::Wake);
         }
     }
 
@@ -176,7 +187,7 @@ impl Apply {
                     self.state.flushes.push(flushed);
                 }
                 jobs::Apply::Pin(request) => self.applier.pin(request)?,
-                jobs::Apply::Compact => {}
+                jobs::Apply::Wake => {}
             }
         }
         self.dispatch_results();
@@ -306,7 +317,7 @@ impl Apply {
             self.background.spawn(move || {
                 let _guard = failure.on_panic("background");
                 read.run();
-                let _ = jobs.push(jobs::Apply::Compact);
+                let _ = jobs.push(jobs::Apply::Wake);
             });
         })?;
         self.state.compaction_log.after_step(&store);
@@ -315,6 +326,11 @@ impl Apply {
         self.state.deferred.record_step(progress);
         if !self.state.deferred.is_empty() {
             self.pace.hurry(self.epoch.elapsed());
+        } else if self.hub.has_streams()
+            && self.state.cpu.is_short(start)
+            && self.applier.can_compaction_wait()
+        {
+            self.pace.give_way(self.epoch.elapsed());
         }
 
         let is_postponed = progress == Compaction::Postponed;
@@ -389,7 +405,7 @@ impl Apply {
             let _ = self.commit.push(jobs::Commit::Sealed(buffer));
         }
         if output.starts_interval {
-            let _ = self.commit.push(jobs::Commit::StartInterval);
+            self.state.interval_end = Some(Instant::now() + self.commit_interval);
         }
         if output.starts_defragmentation {
             let _ = self.commit.push(jobs::Commit::Defragment);

@@ -1,5 +1,5 @@
 //! The commit thread: commits sealed write buffers to the database file while the apply thread fills the next one,
-//! triggers a commit after each batch interval, and defragments in steps.
+//! and defragments in steps.
 
 use std::time::{Duration, Instant};
 
@@ -15,20 +15,17 @@ use crate::stats::{CommitTimes, Stats};
 pub fn run(
     committer: backend::Committer,
     synced: &SyncedIndex,
-    interval: Duration,
     jobs: Receiver<jobs::Commit>,
     apply: Sender<jobs::Apply>,
     stats: &Stats,
     failure: &Failure,
 ) {
     let mut taken = Vec::new();
-    let mut due: Option<Instant> = None;
     let mut next_step: Option<Instant> = None;
     loop {
-        jobs.take(&mut taken, [due, next_step].into_iter().flatten().min());
+        jobs.take(&mut taken, next_step);
         for job in taken.drain(..) {
             match job {
-                jobs::Commit::StartInterval => due = Some(due.unwrap_or_else(|| Instant::now() + interval)),
                 jobs::Commit::Sealed(SealedBuffer { number, index }) => {
                     if !synced::wait(synced, index, failure)
                         || commit(&committer, synced, stats, failure).is_none()
@@ -50,10 +47,6 @@ pub fn run(
             };
             let Some(took) = took else { return };
             next_step = committer.is_defragmenting().then(|| Instant::now() + took);
-        }
-        if due.is_some_and(|at| Instant::now() >= at) {
-            due = None;
-            let _ = apply.push(jobs::Apply::Step(ControlJob::IntervalPassed.into()));
         }
     }
 }

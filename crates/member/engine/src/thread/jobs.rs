@@ -30,14 +30,13 @@ pub enum Apply {
     Pin(replica::PinRequest),
     /// Call this when everything applied so far is committed to the database.
     Flush(FlushCallback),
-    /// Wakes the thread so that it schedules the next compaction step, after another thread has applied entries or read records.
-    Compact,
+    /// Wakes the thread so that it schedules its next compaction step and the end of the commit interval, after another
+    /// thread has applied entries or read records.
+    Wake,
 }
 
 /// A job of the commit thread.
 pub enum Commit {
-    /// The write buffer is no longer empty: send [`replica::ControlJob::IntervalPassed`] after the batch interval.
-    StartInterval,
     /// Commit the sealed write buffer with this number.
     Sealed(replica::SealedBuffer),
     /// A defragmentation was requested.
