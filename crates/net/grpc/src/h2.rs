@@ -260,7 +260,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
     }
 
     fn receive_bandwidth_ping(&mut self) {
-        if self.bandwidth_pings.receive(self.connection.send_flow(), self.keepalive.last_read()) {
+        if self.bandwidth_pings.receive(self.keepalive.last_read()) {
             self.connection.acknowledge_bandwidth_ping();
         }
         self.acknowledge_due_ping();

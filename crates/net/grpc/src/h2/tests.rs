@@ -517,3 +517,48 @@ fn connections_share_the_output_limit_down_to_a_minimum() {
     assert_eq!([16, 31].map(output_max), [512 << 10, (8 << 20) / 31]);
     assert_eq!([32, 33, 100_000].map(output_max), [OUTPUT_MAX; 3]);
 }
+
+/// Reads up to the next acknowledgement of a ping. Returns the bytes of data before it, and its payload.
+async fn read_until_pong(socket: &mut tokio::io::DuplexStream) -> std::io::Result<(usize, Vec<u8>)> {
+    const DATA: u8 = 0;
+    const PING: u8 = 6;
+    const ACK: u8 = 1;
+    let mut data_bytes = 0;
+    loop {
+        let mut head = [0; 9];
+        socket.read_exact(&mut head).await?;
+        let mut payload = vec![0; u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize];
+        socket.read_exact(&mut payload).await?;
+        match (head[3], head[4]) {
+            (DATA, _) => data_bytes += payload.len(),
+            (PING, ACK) => return Ok((data_bytes, payload)),
+            _ => {}
+        }
+    }
+}
+
+#[tokio::test]
+async fn only_the_bandwidth_ping_is_held_until_the_window_is_exhausted() {
+    use tokio::io::AsyncWriteExt;
+
+    let bandwidth = vec![2, 4, 16, 16, 9, 14, 7, 7];
+    let keepalive = vec![0; 8];
+    let handler: StreamHandler =
+        Arc::new(|_, _, _| Box::pin(async { StreamResponse::Body(long_list(100_000)) }));
+    let (ours, mut theirs) = tokio::io::duplex(64 * 1024);
+    tokio::spawn(connection(ours, handler));
+
+    let settings = frame(4, 0, 0, &[]);
+    let ping = |payload: &[u8]| frame(6, 0, 0, payload);
+    let start = [http2::PREFACE.to_vec(), settings, ping(&bandwidth)].concat();
+    theirs.write_all(&start).await.unwrap();
+    // The second round trip shows that no acknowledgement has followed the first.
+    for _ in 0..2 {
+        theirs.write_all(&ping(&keepalive)).await.unwrap();
+        assert_eq!(with_timeout(read_until_pong(&mut theirs)).await.unwrap(), (0, keepalive.clone()));
+    }
+
+    // `POST /`, whose response exceeds the default windows.
+    theirs.write_all(&frame(1, 5, 1, b"\x83\x86\x84")).await.unwrap();
+    assert_eq!(with_timeout(read_until_pong(&mut theirs)).await.unwrap(), (65_535, bandwidth));
+}
