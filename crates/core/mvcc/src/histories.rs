@@ -57,6 +57,11 @@ impl Histories {
         newest.map_or(0, |newest| newest.main)
     }
 
+    /// Returns whether a key may have been put or deleted at `revision` or later.
+    pub fn may_have_changed(&self, pos: usize, revision: i64) -> bool {
+        self.list[pos].newest().max(self.all_deleted_at).is_some_and(|newest| newest.main >= revision)
+    }
+
     /// Returns the tombstone of a key deleted by [`Histories::delete_all`] that `list` does not contain yet.
     fn tombstone(&self, pos: usize) -> Option<Revision> {
         let first = self.all_deleted_at.filter(|_| self.list[pos].exists())?;

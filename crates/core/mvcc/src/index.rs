@@ -239,6 +239,17 @@ impl Index {
         (count, None)
     }
 
+    /// Returns true if no key of `range` was put or deleted at `revision` or later, which must be above the compacted
+    /// revision. Gives up on a range of more than `blocks_max` blocks.
+    pub fn is_unchanged_since(&self, range: &KeyRange, revision: i64, blocks_max: usize) -> bool {
+        let Some((from, to)) = self.span(range) else { return true };
+        to.0 - from.0 < blocks_max
+            && self.slot_ranges(from, to).all(|(slot, mut positions)| {
+                slot.newest < revision
+                    || !positions.any(|pos| slot.block.histories().may_have_changed(pos, revision))
+            })
+    }
+
     /// Whether `range` spans at most `max` keys, including deleted ones that are not compacted yet.
     pub fn has_at_most(&self, range: &KeyRange, max: usize) -> bool {
         let Some((from, to)) = self.span(range) else { return true };

@@ -238,6 +238,10 @@ impl WatchHub {
             self.advance(serial, next, current);
             return Ok(true);
         }
+        if step.window.is_none() && has_missed_nothing(watcher, next, &step.view) {
+            self.advance(serial, current + 1, current);
+            return Ok(true);
+        }
         let prev_kv = watcher.options.prev_kv;
         let window = match &mut step.window {
             Some(window) => window,
@@ -249,6 +253,7 @@ impl WatchHub {
         if !window.serves(next, prev_kv) {
             return Ok(false);
         }
+        window.check_intact_for(watcher, next)?;
         if window.bytes > step.unreserved_bytes.min(bytes_max) {
             let (bytes, previous_bytes) = window.bytes_for(watcher);
             if previous_bytes > bytes_max {
@@ -303,6 +308,15 @@ impl WatchHub {
     }
 }
 
+/// Returns whether the index shows that a watcher has no event from revision `next` on. Most watchers that reconnect are
+/// quiet. If they read the history of all other keys, the busy ones would wait for them.
+fn has_missed_nothing(watcher: &Watcher, next: i64, view: &View) -> bool {
+    const BLOCKS_MAX: usize = 256;
+    let index = view.shared.index.read();
+    // A compaction removes deleted keys from the index.
+    next > view.shared.compacted() && index.is_unchanged_since(&watcher.range, next, BLOCKS_MAX)
+}
+
 /// The events of some consecutive revisions.
 #[derive(Debug)]
 pub(super) struct Window {
@@ -312,6 +326,8 @@ pub(super) struct Window {
     events: Arc<EventList>,
     /// The same events with previous records, once a watcher has needed them.
     with_prev: Option<Arc<EventList>>,
+    /// The events that are left out because their values are damaged.
+    damaged: Vec<(Event, Error)>,
     search: KeySearch,
     /// The length of the previous record of each event, if the window was cut with regard to them.
     previous_lens: Option<Vec<usize>>,
@@ -324,7 +340,8 @@ impl Window {
     fn read(view: &View, first: i64, budget: usize, prev_kv: bool) -> Result<Window, Error> {
         let mut events = Vec::new();
         let mut previous_lens = prev_kv.then(Vec::new);
-        let last = read_window(view, first, budget, |event| {
+        let mut damaged = Vec::new();
+        let last = read_window(view, first, budget, &mut damaged, |event| {
             let previous_len = if prev_kv { view.prev_len(&event) } else { 0 };
             previous_lens.iter_mut().for_each(|lens| lens.push(previous_len));
             events.push(event);
@@ -340,6 +357,7 @@ impl Window {
             last,
             events,
             with_prev: None,
+            damaged,
             search: KeySearch::default(),
             previous_lens,
             bytes,
@@ -348,6 +366,16 @@ impl Window {
 
     fn serves(&self, revision: i64, prev_kv: bool) -> bool {
         (self.first..=self.last).contains(&revision) && (self.previous_lens.is_some() || !prev_kv)
+    }
+
+    /// Fails if a watcher needs a damaged value from revision `next` on.
+    fn check_intact_for(&self, watcher: &Watcher, next: i64) -> Result<(), Error> {
+        for (event, error) in &self.damaged {
+            if next <= event.mod_revision && watcher.range.contains(&event.key) && watcher.wants(event) {
+                return Err(error.clone());
+            }
+        }
+        Ok(())
     }
 
     /// Returns the memory of the response for a watcher at most, and the part of it that previous records take.
@@ -409,11 +437,12 @@ fn changes(mut events: Vec<Event>, prev_kv: bool, view: &View) -> Result<Arc<Eve
 }
 
 /// Passes the events from revision `first` on to `each`, which returns how many bytes it adds to one. Reads whole
-/// revisions only, and returns the last one covered.
+/// revisions only, and returns the last one covered. Events with damaged values go to `damaged` instead.
 fn read_window(
     view: &View,
     first: i64,
     budget: usize,
+    damaged: &mut Vec<(Event, Error)>,
     mut each: impl FnMut(Event) -> usize,
 ) -> Result<i64, Error> {
     let current = view.revision();
@@ -421,8 +450,21 @@ fn read_window(
     let end = first.saturating_add(REVISIONS_MAX).min(current + 1);
     let (mut records, mut size, mut last) = (0, 0, None);
     let mut sequence = Sequence::after(view.shared.compacted().max(first - 1));
-    for item in view.tx.range(Bucket::Key, &bound(first), Some(&bound(end))) {
-        let (key, value) = item?;
+    let mut items = view.tx.range(Bucket::Key, &bound(first), Some(&bound(end)));
+    let mut last_key: Option<Bytes> = None;
+    while let Some(item) = items.next() {
+        let (key, value, damage) = match item {
+            Ok((key, value)) => (key, value, None),
+            Err(error) => {
+                let from = last_key.as_deref().map_or_else(|| bound(first).to_vec(), key_after);
+                let Some((key, value)) = first_unchecked(view, &from, &bound(end))? else {
+                    return Err(error.into());
+                };
+                // A range ends at its first error.
+                items = view.tx.range(Bucket::Key, &key_after(&key), Some(&bound(end)));
+                (key, value, Some(Error::from(error)))
+            }
+        };
         let stored = record::decode_key(&key)?;
         sequence.add(stored.revision)?;
         let main = stored.revision.main;
@@ -432,9 +474,36 @@ fn read_window(
         records += 1;
         size += value.len();
         last = Some(main);
-        size += each(event_of(stored, value)?);
+        last_key = Some(key);
+
+        let event = event_of(stored, value)?;
+        match damage {
+            None => size += each(event),
+            Some(error) => {
+                view.shared.note(&error);
+                damaged.push((event, error));
+            }
+        }
     }
     sequence.finish(end - 1).map(|()| end - 1)
+}
+
+fn key_after(key: &[u8]) -> Vec<u8> {
+    [key, &[0]].concat()
+}
+
+/// Returns the first record of a range. The checksum of its node vouches for all of it but the client's value.
+#[cold]
+fn first_unchecked(view: &View, from: &[u8], to: &[u8]) -> Result<Option<(Bytes, Bytes)>, Error> {
+    let mut first = None;
+    view.tx.scan(Bucket::Key, from, Some(to), |scanned| {
+        if first.is_none() {
+            let (key, record) = scanned?;
+            first = Some((Bytes::copy_from_slice(key), Bytes::copy_from_slice(record.unchecked_value())));
+        }
+        Ok::<(), Error>(())
+    })?;
+    Ok(first)
 }
 
 fn event_of(stored: crate::RecordKey, value: Bytes) -> Result<Event, Error> {

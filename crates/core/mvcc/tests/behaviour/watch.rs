@@ -12,8 +12,10 @@ use mvcc::{Event, EventBatch, EventKind};
 use crate::fixture::{RandomKeys, Store, for_seeds, kv_of, long_tests_enabled};
 use crate::model::{Model, random_txn, within};
 
+mod damage;
 mod large;
 mod merge;
+mod quiet;
 
 const STREAM: StreamId = StreamId(7);
 
@@ -945,4 +947,21 @@ fn every_watcher_receives_its_events_once_and_in_order() {
             assert_eq!(received, expected, "watcher {id} of {stream:?}: {:?}", watcher.spec);
         }
     });
+}
+
+#[test]
+fn stream_for_finds_only_synced_watchers_of_a_changed_key() {
+    let mut w = WatchedStore::new();
+    let watched = w.put_many(3);
+    w.notify(&watched);
+    let other = w.store.put("other", "v");
+    w.notify(&other);
+
+    let id = w.add(WatchSpec { key: "k00001".into(), start_revision: 2, ..WatchSpec::default() }).unwrap();
+    assert_eq!(w.hub.stream_for(&watched), None, "the watcher lags");
+    w.catch_up();
+    assert_eq!(w.hub.stream_for(&watched), Some(STREAM));
+    assert_eq!(w.hub.stream_for(&other), None);
+    w.hub.cancel(STREAM, id);
+    assert_eq!(w.hub.stream_for(&watched), None);
 }
