@@ -326,7 +326,8 @@ impl Apply {
         self.state.deferred.record_step(progress);
         if !self.state.deferred.is_empty() {
             self.pace.hurry(self.epoch.elapsed());
-        } else if self.hub.has_streams()
+        } else if progress == Compaction::Unfinished
+            && self.hub.has_streams()
             && self.state.cpu.is_short(start)
             && self.applier.can_compaction_wait()
         {
