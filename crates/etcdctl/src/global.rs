@@ -18,7 +18,7 @@ const WATCH_VARIABLES: [&str; 2] = ["ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_EN
 pub static FLAGS: &[Flag] = &[
     flag("auth-jwt-token", Kind::Text, "", "JWT to present instead of a user and password"),
     flag("cacert", Kind::Text, "", "CA bundle to check server certificates with"),
-    flag("cert", Kind::Text, "", "client certificate file for TLS"),
+    flag("cert", Kind::Text, "", "client certificate file for mutual TLS (mTLS)"),
     flag("command-timeout", Kind::Duration, "5s", "timeout of a short command, without connecting"),
     flag("debug", Kind::Bool, "false", "print the effective settings, and log attempts to connect"),
     flag("dial-timeout", Kind::Duration, "2s", "timeout of an attempt to connect"),

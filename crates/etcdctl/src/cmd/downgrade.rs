@@ -11,7 +11,7 @@ use crate::print::Output;
 pub static COMMAND: Command = Command {
     usage: "downgrade <TARGET_VERSION>",
     group: help::MAINTENANCE,
-    about: "Manage a downgrade of the cluster",
+    about: "Manage a downgrade of the cluster, for a rollback to older binaries",
     subcommands: &[&CANCEL, &ENABLE, &VALIDATE],
     ..DEFAULTS
 };

@@ -14,7 +14,7 @@ use crate::print::Output;
 pub static COMMAND: Command = Command {
     usage: "role",
     group: help::AUTHENTICATION,
-    about: "Manage roles and their permissions",
+    about: "Manage roles and their permissions (RBAC)",
     subcommands: &[&ADD, &DELETE, &GET, &GRANT, &LIST, &REVOKE],
     ..DEFAULTS
 };

@@ -13,7 +13,7 @@ use crate::{help, log};
 pub static COMMAND: Command = Command {
     usage: "user",
     group: help::AUTHENTICATION,
-    about: "Manage users and their roles",
+    about: "Manage users and their roles (RBAC)",
     subcommands: &[&ADD, &DELETE, &GET, &GRANT_ROLE, &LIST, &PASSWD, &REVOKE_ROLE],
     ..DEFAULTS
 };

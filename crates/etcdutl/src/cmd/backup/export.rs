@@ -15,7 +15,7 @@ use crate::{Command, file};
 
 pub static COMMAND: Command = Command {
     usage: "export <url> <filename>",
-    about: "Writes the state of one moment as an ordinary snapshot",
+    about: "Writes the state at a point in time as an ordinary snapshot",
     flags: moment::FLAGS,
     run: Some(run),
     ..Command::DEFAULTS

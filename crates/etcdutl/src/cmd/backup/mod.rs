@@ -24,7 +24,7 @@ use crate::Command;
 
 pub static COMMAND: Command = Command {
     usage: "backup <subcommand>",
-    about: "Inspects and restores continuous backups",
+    about: "Inspects and restores continuous backups (point-in-time recovery)",
     shared: ACCESS_FLAGS,
     subcommands: &[
         &export::COMMAND,

@@ -15,8 +15,8 @@ const BUMP_UNIT: u64 = 1_000_000_000;
 
 pub static COMMAND: Command = Command {
     usage: "restore <url> --data-dir {output dir} [options]",
-    about: "Creates the data directory of a member with the state of one moment",
-    details: "Creates the data directory of a member with the state of one moment.\n\n\
+    about: "Creates the data directory of a member for point-in-time recovery",
+    details: "Creates the data directory of a member for point-in-time recovery.\n\n\
               By default, the revision is raised above all revisions in the backup and marked as compacted.\n\
               --bump-revision=0 keeps the revision and its history.",
     flags: FLAGS,

@@ -24,7 +24,7 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 pub static COMMAND: Command = Command {
     usage: "init <dir> [<name>=<address>[,<address>...]]...",
-    about: "Writes certificates and settings for the members of a cluster",
+    about: "Writes mTLS certificates and settings to bootstrap a cluster",
     details: "Writes a folder for each member, to be copied to /etc/etcd, and <dir>/admin/env for etcdctl:\n\n  \
               etcdutl init cluster m1=10.0.0.1 m2=10.0.0.2 m3=10.0.0.3\n\n\
               An address is an IP address or a host name. The first is advertised, and the certificates list all.\n\

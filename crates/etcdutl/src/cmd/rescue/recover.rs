@@ -18,11 +18,11 @@ use crate::cmd::backup::{ACCESS_FLAGS, TIMELINE};
 
 pub static COMMAND: Command = Command {
     usage: "recover <data dir>",
-    about: "Makes a stopped member the only one, after a majority is lost for good",
-    details: "Makes a stopped member of Balsa or Go etcd the only one, after a majority is lost for good. The member\n\
+    about: "Makes a stopped member the only one, for disaster recovery after quorum loss",
+    details: "Makes a stopped Balsa or Go etcd member the only one, after a majority is lost for good. The member\n\
               then starts with its unchanged flags. The command shows its plan and asks.\n\n\
               Run it for one member only: the one with the highest term, and then the highest index.\n\
-              'etcdctl diagnostic' names that member.",
+              'etcdctl diagnostic' names that member. Rule out a network partition first, or you risk split brain.",
     shared: ACCESS_FLAGS,
     flags: &[
         newest::BACKUP_INTERVAL,
