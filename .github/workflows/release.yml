@@ -1,5 +1,5 @@
-# For a tag such as v0.1.2: runs CI, builds and tries the files of each architecture, pushes one signed image for both,
-# and attaches the files to a draft of the release.
+# For a tag such as v0.1.3: runs CI, builds and tries the files of each architecture, and attaches them to a draft of
+# the release. Nothing reaches a registry until a maintainer publishes that draft, which starts publish.yml.
 name: Release
 
 on:
@@ -46,8 +46,14 @@ jobs:
           python3 -m pip install --break-system-packages ziglang==0.15.2
           rustup component add llvm-tools
           cargo install --locked cargo-deb@3.8.0 cargo-generate-rpm@0.21.1 cargo-zigbuild@0.25.1
+      - uses: azure/setup-helm@v4
+        with:
+          version: v4.2.0
       - run: cargo xtask dist ${{ matrix.arch }}
       - run: bash .ci/shipped
+      - name: Keep one copy of the files that both architectures have
+        if: matrix.arch != 'amd64'
+        run: rm target/dist/CHANGELOG.md target/dist/balsa-*.tgz
       - uses: actions/upload-artifact@v4
         with:
           name: dist-${{ matrix.arch }}
@@ -65,14 +71,11 @@ jobs:
           persist-credentials: false
       - run: cargo package --workspace --locked
 
-  publish:
+  draft:
     needs: [build, crates]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
-      packages: write
-      # The signature of the image is bound to this workflow, and needs no stored key.
-      id-token: write
     env:
       GH_REPO: ${{ github.repository }}
       GH_TOKEN: ${{ github.token }}
@@ -92,19 +95,8 @@ jobs:
           (umask 077 && echo "${KEY:?put a private SSH key into the secret BALSA_SIGNING_KEY}" > "$RUNNER_TEMP/key")
           BALSA_SIGNING_KEY=$RUNNER_TEMP/key .source/crates/dev/xtask/src/dist/sign.sh
           rm "$RUNNER_TEMP/key"
-      - uses: sigstore/cosign-installer@v3
-      - name: Push and sign the image
-        shell: bash
+      - name: Draft the release, with its section of the changelog
         run: |
-          version=${GITHUB_REF_NAME#v}
-          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$GH_TOKEN"
-          # kubeadm needs a name that ends in /etcd.
-          for image in "ghcr.io/${GH_REPO,,}"{,/etcd}; do
-            for arch in amd64 arm64; do
-              skopeo copy "oci-archive:balsa-v$version-linux-$arch.oci.tar:$version" "docker://$image:$version-$arch"
-            done
-            long=$(tar -xOf ./*-amd64.oci.tar index.json | jq -r '.manifests[1].annotations["org.opencontainers.image.ref.name"]')
-            docker buildx imagetools create --tag "$image:$version" --tag "$image:$long" "$image:$version"-{amd64,arm64}
-            cosign sign --yes --recursive "$image@$(skopeo inspect --format '{{.Digest}}' "docker://$image:$version")"
-          done
-      - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --generate-notes ./*
+          awk -v version="${GITHUB_REF_NAME#v}" '$1 == "##" {wanted = ($2 == version); next} wanted' CHANGELOG.md > .notes
+          test -s .notes
+          gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes-file .notes ./*

@@ -9,4 +9,4 @@ resources:
 images:
   - name: balsa
     newName: balsa # for example registry.example.com/balsa
-    newTag: 0.1.2
+    newTag: 0.1.3

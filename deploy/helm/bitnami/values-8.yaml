@@ -3,7 +3,7 @@
 image:
   registry: registry.example.com
   repository: balsa
-  tag: "0.1.2"
+  tag: "0.1.3"
   digest: ""
 
 # These are arguments, because a list in extraEnvVars would replace your own.

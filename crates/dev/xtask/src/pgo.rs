@@ -39,10 +39,7 @@ pub fn run(mut args: impl Iterator<Item = String>) -> Result<()> {
     let (mut bench, mut reuse) = (None, false);
     while let Some(arg) = args.next() {
         match arg.as_str() {
-            "--bench" => {
-                let path = args.next().ok_or(USAGE)?;
-                bench = Some(Path::new(&path).canonicalize().map_err(|error| format!("{path}: {error}"))?);
-            }
+            "--bench" => bench = Some(resolve_bench(&args.next().ok_or(USAGE)?)?),
             "--reuse" => reuse = true,
             "--help" | "-h" => {
                 println!("{USAGE}");
@@ -62,6 +59,14 @@ pub fn run(mut args: impl Iterator<Item = String>) -> Result<()> {
     execute(pgo.optimize(cargo().args(["build", "--target", &pgo.host]).args(SELECTION))?)?;
     println!("{}", pgo.built.join("etcd").display());
     Ok(())
+}
+
+/// Returns the absolute path for `--bench`. A wrong program fails here, and not after the instrumented build.
+pub fn resolve_bench(path: &str) -> Result<PathBuf> {
+    let bench = Path::new(path).canonicalize().map_err(|error| format!("{path}: {error}"))?;
+    output(Command::new(&bench).arg("--list"))
+        .map_err(|error| format!("--bench must name a balsa-bench: {error}"))?;
+    Ok(bench)
 }
 
 /// The optimization of one of Cargo's profiles for this machine.

@@ -6,7 +6,10 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use super::tools::{copy, list, output, run, write};
-use super::{Build, PROGRAMS, Result, VERSION};
+use super::{Build, Result, VERSION};
+
+/// The image omits `benchmark`, which no member needs.
+const PROGRAMS: [&str; 3] = ["etcd", "etcdctl", "etcdutl"];
 
 /// The user for containers that do not run as root. It owns the working directory, and thereby new volumes there.
 const NON_ROOT: &str = "65532";

@@ -9,6 +9,7 @@ pub fn page(program: &str, date: &str, ask: Ask<'_>) -> Result<String> {
     let summary = match program {
         "etcd" => "run a member of a strongly consistent key-value store",
         "etcdctl" => "read and write keys, and manage a cluster of etcd",
+        "etcd-benchmark" => "measure the performance of a cluster of etcd",
         _ => "work on snapshots and on the files of a stopped member of etcd",
     };
     let mut page = format!(".TH {} 1 {date} \"Balsa {VERSION}\"\n.nh\n.ad l\n", program.to_uppercase());

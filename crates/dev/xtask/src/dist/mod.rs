@@ -2,8 +2,10 @@
 //!
 //! The files of each architecture are collected in `target/dist-work/ARCH`, from which each format takes what it needs.
 //! Times in archives are that of the commit.
+mod common;
 mod image;
 mod man;
+mod options;
 mod sbom;
 pub mod tools;
 
@@ -11,19 +13,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use options::{Options, USAGE};
 use tools::{cargo, copy, output, run as execute, write};
 
 use crate::pgo::Pgo;
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
-
-const USAGE: &str = "cargo xtask dist [amd64] [arm64] [--no-pgo]
-
-Writes archives, .deb and rpm packages, images, SBOMs and SHA256SUMS to target/dist, by default for both
-architectures. Needs Debian, from whose mirror the image gets its CA certificates. Missing tools are named at the start.
-
-The programs for this machine's architecture are optimized with a profile of the benchmark, unless --no-pgo is given.
-SHA256SUMS is signed with the private SSH key whose file BALSA_SIGNING_KEY names.";
 
 const SIGNING_KEY: &str = "BALSA_SIGNING_KEY";
 
@@ -32,15 +27,21 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 const GLIBC: &str = "2.28";
 /// By default, the crate `getrandom` looks for its function with `dlsym`. A static program would then need `/dev/urandom`.
 const DIRECT_GETRANDOM: &str = "--cfg=getrandom_backend=\"linux_getrandom\"";
-const PROGRAMS: [&str; 3] = ["etcd", "etcdctl", "etcdutl"];
+const PROGRAMS: [&str; 4] = ["etcd", "etcdctl", "etcdutl", "benchmark"];
 /// What cargo builds, and what the SBOM describes.
-const SELECTION: [&str; 5] = [
+const SELECTION: [&str; 6] = [
     "--locked",
     "--package=balsa-server",
     "--package=balsa-etcdctl",
     "--package=balsa-etcdutl",
+    "--package=balsa-bench",
     "--features=balsa-server/pkcs11",
 ];
+
+/// Returns the name of a program in the packages. `benchmark` is too generic for `/usr/bin`.
+fn packaged_name(program: &str) -> &str {
+    if program == "benchmark" { "etcd-benchmark" } else { program }
+}
 
 /// A processor architecture.
 #[derive(Clone, Copy)]
@@ -102,6 +103,7 @@ impl Commit {
 /// The build for one architecture.
 struct Build<'a> {
     arch: Arch,
+    options: &'a Options,
     commit: &'a Commit,
     /// The root of the repository.
     source: &'a Path,
@@ -130,38 +132,45 @@ pub fn print_notices() -> Result<()> {
     Ok(())
 }
 
+/// Returns the absolute path of the key, if one is set. Fails unless `ssh-keygen` can read it.
+fn signing_key() -> Result<Option<PathBuf>> {
+    let Some(path) = std::env::var_os(SIGNING_KEY) else {
+        return Ok(None);
+    };
+    let path = fs::canonicalize(path)?;
+    output(Command::new("ssh-keygen").args(["-y", "-f"]).arg(&path))?;
+    Ok(Some(path))
+}
+
 /// Builds everything for the architectures in `args`.
 pub fn run(args: impl Iterator<Item = String>) -> Result<()> {
-    let (no_pgo, args): (Vec<String>, Vec<String>) = args.partition(|arg| arg == "--no-pgo");
-    if args.iter().any(|arg| arg == "--help" || arg == "-h") {
+    let Some(options) = Options::parse(args)? else {
         println!("{USAGE}");
         return Ok(());
-    }
-    if let Some(unknown) = args.iter().find(|arg| !ARCHES.iter().any(|arch| arch.name == *arg)) {
-        return Err(format!("unknown architecture {unknown:?}\n\n{USAGE}").into());
-    }
-    let is_wanted = |arch: &Arch| args.is_empty() || args.iter().any(|arg| arg == arch.name);
-    let arches: Vec<Arch> = ARCHES.into_iter().filter(is_wanted).collect();
-    tools::check(&arches)?;
-    let key = std::env::var_os(SIGNING_KEY).map(fs::canonicalize).transpose();
-    let key =
-        key.map_err(|error| format!("{SIGNING_KEY} must name the file of a private SSH key: {error}"))?;
+    };
+    tools::check(&options.arches)?;
+    let key = signing_key()
+        .map_err(|error| format!("{SIGNING_KEY} must name the file of a private SSH key: {error}"))?;
     let (source, metadata) = workspace()?;
     let target = Path::new(metadata["target_directory"].as_str().ok_or("cargo names no target directory")?);
     // A profile fits only the target on which it was recorded, and an emulator would distort the training.
-    let is_trained = |arch: &Arch| no_pgo.is_empty() && arch.qemu().is_none();
-    let pgo = arches.iter().any(is_trained).then(|| Pgo::new(target, "shipped")).transpose();
+    let is_trained = |arch: &Arch| !options.no_pgo && arch.qemu().is_none();
+    let pgo = options.arches.iter().any(is_trained).then(|| Pgo::new(target, "shipped")).transpose();
     let pgo = pgo.map_err(|error| format!("{error}; or pass --no-pgo"))?;
     let commit = Commit::read(&source)?;
+
     // A failed run leaves the previous result as it was.
     let work = target.join("dist-work");
     tools::remove_dir(&work)?;
     let dist = work.join("dist");
     fs::create_dir_all(&dist)?;
-    for arch in arches {
+    common::write_changelog(&source, &dist)?;
+    common::write_chart(&source, &dist)?;
+    for &arch in &options.arches {
         let pgo = pgo.as_ref().filter(|_| is_trained(&arch));
         Build {
             arch,
+            options: &options,
             commit: &commit,
             source: &source,
             target,
@@ -171,6 +180,7 @@ pub fn run(args: impl Iterator<Item = String>) -> Result<()> {
         }
         .run(&metadata)?;
     }
+
     let mut sign = Command::new(source.join("crates/dev/xtask/src/dist/sign.sh"));
     execute(sign.envs(key.map(|key| (SIGNING_KEY, key))).current_dir(&dist))?;
     tools::remove_dir(&target.join("dist"))?;
@@ -183,15 +193,17 @@ pub fn run(args: impl Iterator<Item = String>) -> Result<()> {
 impl Build<'_> {
     fn run(&self, metadata: &serde_json::Value) -> Result<()> {
         let step = |name: &str| eprintln!("== {}: {name}", self.arch.name);
-        // First, because a mirror that cannot be reached should not cost a compilation.
+        // The steps that need no programs come first, so that their failure does not cost a compilation.
         step("CA certificates of the image");
         let root = image::base(self)?;
+        step("manual, SBOM");
+        self.collect_manual()?;
+        sbom::write_all(self, metadata)?;
+
         step(if self.pgo.is_some() { "programs" } else { "programs, without profile-guided optimization" });
         self.compile()?;
-        step("manual, man pages, completions, SBOM");
-        self.collect_manual()?;
+        step("man pages, completions");
         self.collect_help()?;
-        sbom::write_all(self, metadata)?;
         step("archives");
         self.write_archives()?;
         step("packages");
@@ -210,6 +222,7 @@ impl Build<'_> {
         let selection = [&["--profile=shipped"], &SELECTION[..]].concat();
         let mut build = cargo();
         build.args(["zigbuild", "--target", &format!("{}.{GLIBC}", self.arch.target())]).args(&selection);
+        build.args(PROGRAMS.map(|program| format!("--bin={program}")));
         let linker = self.source.join("crates/dev/xtask/src/dist/link-twice.sh");
         let variable = format!("CARGO_TARGET_{}_LINKER", self.arch.target().to_uppercase().replace('-', "_"));
         crate::pgo::add_flags(
@@ -218,36 +231,48 @@ impl Build<'_> {
         )
         .envs([("BALSA_LINKER_VARIABLE", variable), ("BALSA_STATIC_LINKER", self.arch.gcc())]);
         if let Some(pgo) = self.pgo {
-            // Zig cannot link the runtime of the profiler, so the training uses the linker of the system.
-            pgo.train(&selection, None)?;
+            if !self.options.reuse {
+                // Zig cannot link the runtime of the profiler, so the training uses the linker of the system.
+                pgo.train(&selection, self.options.bench.clone())?;
+            }
             pgo.optimize(&mut build)?;
         }
         execute(build.env("BALSA_GIT_SHA", &self.commit.sha).current_dir(self.source))?;
         ["bin", "static", "debug"].iter().try_for_each(|dir| fs::create_dir_all(self.work.join(dir)))?;
-        for (program, dir, suffix) in
-            PROGRAMS.into_iter().flat_map(|program| [(program, "bin", ""), (program, "static", "-static")])
-        {
-            let built = self.target.join(self.arch.target()).join(format!("shipped/{program}{suffix}"));
-            let debug = format!("debug/{program}{suffix}.debug");
-            let objcopy = |args: &[&str], to: &str| {
-                execute(
-                    Command::new(self.arch.objcopy()).args(args).arg(&built).arg(to).current_dir(&self.work),
-                )
-            };
-            objcopy(&["--only-keep-debug"], &debug)?;
-            objcopy(
-                &["--strip-all", "-R", ".comment", "--add-gnu-debuglink", &debug],
-                &format!("{dir}/{program}"),
-            )?;
+        for program in PROGRAMS {
+            self.strip(program, &format!("bin/{}", packaged_name(program)))?;
+            self.strip(&format!("{program}-static"), &format!("static/{program}"))?;
         }
         Ok(())
     }
 
+    /// Splits the linked file `name` into the program `stripped` and its debug information.
+    fn strip(&self, name: &str, stripped: &str) -> Result<()> {
+        let built = self.target.join(self.arch.target()).join("shipped").join(name);
+        let debug = format!("debug/{name}.debug");
+        let objcopy = |args: &[&str], to: &str| {
+            execute(Command::new(self.arch.objcopy()).args(args).arg(&built).arg(to).current_dir(&self.work))
+        };
+        objcopy(&["--only-keep-debug"], &debug)?;
+        objcopy(&["--strip-all", "-R", ".comment", "--add-gnu-debuglink", &debug], stripped)
+    }
+
     /// Copies the manual, with the files that it links to.
     fn collect_manual(&self) -> Result<()> {
-        let paths =
-            ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "LICENSE", "docs", "deploy", "packaging"];
-        let files = output(Command::new("git").arg("ls-files").args(paths).current_dir(self.source))?;
+        let paths = [
+            "README.md",
+            "ARCHITECTURE.md",
+            "CHANGELOG.md",
+            "CONTRIBUTING.md",
+            "SECURITY.md",
+            "LICENSE",
+            "docs",
+            "deploy",
+            "packaging",
+        ];
+        let files = output(
+            Command::new("git").args(["ls-files", "--error-unmatch"]).args(paths).current_dir(self.source),
+        )?;
         for file in files.lines() {
             let dir =
                 if file.starts_with("packaging/") { self.work.clone() } else { self.work.join("manual") };
@@ -267,10 +292,12 @@ impl Build<'_> {
                 }
                 tools::all_output(command.args(args))
             };
-            let page = self.work.join(format!("man/{program}.1"));
-            write(&page, man::page(program, &self.commit.timestamp[..10], &ask)?)?;
+            let name = packaged_name(program);
+            let page = self.work.join(format!("man/{name}.1"));
+            write(&page, man::page(name, &self.commit.timestamp[..10], &ask)?)?;
             execute(Command::new("gzip").arg("-9n").arg(page))?;
-            if program != "etcd" {
+            // The completions of `benchmark` would not match its name in the packages.
+            if matches!(program, "etcdctl" | "etcdutl") {
                 for (shell, prefix, suffix) in [("bash", "", ""), ("zsh", "_", ""), ("fish", "", ".fish")] {
                     let file = format!("completions/{shell}/{prefix}{program}{suffix}");
                     write(self.work.join(file), ask(&["completion", shell])?)?;

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Writes SHA256SUMS for the release in the current directory, and signs it with the SSH key in BALSA_SIGNING_KEY.
 set -euo pipefail
-sha256sum balsa* etcd* > SHA256SUMS
+sha256sum CHANGELOG.md balsa* etcd* > SHA256SUMS
 if [ -z "${BALSA_SIGNING_KEY:-}" ]; then
   echo "SHA256SUMS is not signed: for a release, set BALSA_SIGNING_KEY to the file of a private SSH key" >&2
   exit 0

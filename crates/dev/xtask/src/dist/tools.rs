@@ -22,6 +22,7 @@ pub(super) fn check(arches: &[Arch]) -> Result<()> {
     }
     let has_zig = works(&["zig", "version"]) || works(&["python3", "-m", "ziglang", "version"]);
     require(has_zig, "zig", "pip install ziglang==0.15.2, or see https://ziglang.org/download");
+    require(works(&["helm", "version"]), "helm", "kubernetes-helm from conda-forge, or see https://helm.sh");
     for tool in ["git", "tar", "gzip"] {
         require(works(&[tool, "--version"]), tool, &format!("apt-get install {tool}"));
     }

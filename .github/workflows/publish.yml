@@ -1,0 +1,69 @@
+# When a maintainer publishes a release: verifies its files, and pushes the image and the Helm chart to the registry of
+# this repository.
+name: Publish
+
+on:
+  release:
+    types: [published]
+
+permissions:
+  contents: read
+  packages: write
+  # The signature of the image is bound to this workflow, and needs no stored key.
+  id-token: write
+
+defaults:
+  run:
+    shell: bash
+
+jobs:
+  push:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    env:
+      GH_REPO: ${{ github.repository }}
+      GH_TOKEN: ${{ github.token }}
+      TAG: ${{ github.event.release.tag_name }}
+    steps:
+      - name: Download and verify the files
+        env:
+          KEY: ${{ secrets.BALSA_SIGNING_KEY }}
+        run: |
+          gh release download "$TAG"
+          # Whoever can replace the files can also replace allowed_signers, so the public key comes from the secret.
+          (umask 077 && echo "${KEY:?put a private SSH key into the secret BALSA_SIGNING_KEY}" > "$RUNNER_TEMP/key")
+          public=$(ssh-keygen -y -f "$RUNNER_TEMP/key" | cut -d ' ' -f 1,2)
+          rm "$RUNNER_TEMP/key"
+          echo "balsa $public" > allowed_signers
+          ssh-keygen -Y verify -f allowed_signers -I balsa -n file -s SHA256SUMS.sig < SHA256SUMS
+          for file in "balsa-$TAG"-linux-{amd64,arm64}.oci.tar "balsa-${TAG#v}.tgz"; do
+            awk -v file="$file" '$2 == file' SHA256SUMS | sha256sum --check
+          done
+      - uses: sigstore/cosign-installer@v3
+      - uses: azure/setup-helm@v4
+        with:
+          version: v4.2.0
+      - name: Push and sign the image
+        run: |
+          version=${TAG#v}
+          long=$(tar -xOf "balsa-$TAG-linux-amd64.oci.tar" index.json |
+            jq -r '.manifests[1].annotations["org.opencontainers.image.ref.name"]')
+          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$GH_TOKEN"
+          # kubeadm needs a name that ends in /etcd.
+          for image in "ghcr.io/${GH_REPO,,}"{,/etcd}; do
+            for arch in amd64 arm64; do
+              skopeo copy "oci-archive:balsa-$TAG-linux-$arch.oci.tar:$version" "docker://$image:$version-$arch"
+            done
+            docker buildx imagetools create --tag "$image:$version" --tag "$image:$long" "$image:$version"-{amd64,arm64}
+            cosign sign --yes --recursive "$image@$(skopeo inspect --format '{{.Digest}}' "docker://$image:$version")"
+          done
+      - name: Push the chart, with that image as its default
+        run: |
+          version=${TAG#v}
+          image=ghcr.io/${GH_REPO,,}
+          tar -xzf "balsa-$version.tgz"
+          sed -i "s,^  repository: balsa$,  repository: $image," balsa/values.yaml
+          helm package balsa --destination published
+          helm template balsa "published/balsa-$version.tgz" | grep -F "image: \"$image:$version\""
+          helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$GH_TOKEN"
+          helm push "published/balsa-$version.tgz" "oci://$image/charts"
