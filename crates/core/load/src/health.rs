@@ -122,6 +122,20 @@ pub struct Data {
     pub compared_index: Option<u64>,
     /// The share of the used pages that have checksums, once it is known.
     pub checksummed_percent: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub go_comparisons: Option<GoComparisons>,
+}
+
+/// The comparisons of a learner's keys with those of Go voters, since its start.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct GoComparisons {
+    /// Number of comparisons with equal hashes.
+    pub equal: u64,
+    /// The highest revision among them.
+    pub revision: i64,
+    /// Why the last comparison is not among them.
+    pub problem: Option<String>,
 }
 
 /// The result of the last comparison with other members.

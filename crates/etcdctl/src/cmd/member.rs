@@ -1,7 +1,11 @@
 //! `etcdctl member`
 mod replace;
 
+use std::time::Duration;
+
 use cli::Format;
+use client::Client;
+use load::health::DataState;
 use proto::etcdserverpb::{
     Member, MemberAddRequest, MemberListRequest, MemberPromoteRequest, MemberRemoveRequest,
     MemberUpdateRequest,
@@ -14,6 +18,9 @@ use crate::failure::{Failure, code};
 use crate::flag::{Kind, flag};
 use crate::help;
 use crate::print::Output;
+
+/// Time for which `promote` tries to ask the learner about its data.
+const DATA_STATE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub static COMMAND: Command = Command {
     usage: "member",
@@ -129,8 +136,27 @@ async fn update(mut call: Call) -> Result<(), Failure> {
 async fn promote(mut call: Call) -> Result<(), Failure> {
     let id = member_id(&call)?;
     let session = call.session().await?;
+    // The leader only checks the log of the learner.
+    let state = tokio::time::timeout(DATA_STATE_TIMEOUT, learner_data_state(&session.client, id)).await;
+    if matches!(state, Ok(Some(DataState::Damaged | DataState::Disputed))) {
+        let text = "the data of this learner is damaged or differs from that of the voters; run \
+                    `etcdctl endpoint hashkv --cluster --explain`";
+        return Err(Failure::new(code::GENERAL, text));
+    }
     let response = session.client.member_promote(MemberPromoteRequest { id }).await?;
     session.show(&Output::MemberPromote { id, response: &response })
+}
+
+/// Returns `None` unless `id` is a Balsa learner that responds.
+async fn learner_data_state(client: &Client, id: u64) -> Option<DataState> {
+    let members = client.member_list(MemberListRequest { linearizable: false }).await.ok()?.members;
+    let learner = members.into_iter().find(|member| member.id == id && member.is_learner)?;
+    for url in &learner.client_ur_ls {
+        if let Some(data) = diagnosis::collect::data_health(&client.for_endpoint(url)).await {
+            return Some(data.state);
+        }
+    }
+    None
 }
 
 fn member_id(call: &Call) -> Result<u64, Failure> {

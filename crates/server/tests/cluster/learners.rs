@@ -3,9 +3,10 @@
 use std::path::Path;
 
 use crate::harness::cluster::Cluster;
+use crate::harness::health::details;
 use crate::harness::pki::{TestCa, Usage};
 use crate::harness::server::eventually;
-use crate::harness::{balsa, etcdctl, free_port, http_get, run};
+use crate::harness::{PATIENT, balsa, etcdctl, free_port, go_etcd, http_get, run};
 
 /// Adds a learner without starting it. Returns its number and its id.
 fn add_learner(cluster: &mut Cluster, binary: &Path) -> (usize, String) {
@@ -75,4 +76,88 @@ fn user_known_by_certificate_promotes_a_learner_through_a_follower() {
     assert_eq!(promoted.code, Some(0), "{}", promoted.err);
     let list = cluster.ctl(1, &["--user=root:secret", "member", "list"]);
     assert_eq!(list.matches(", false").count(), 3, "{list}");
+}
+
+/// Returns the exit code and all output of a comparison.
+fn explain(cluster: &Cluster) -> (Option<i32>, String) {
+    let printed = cluster.ctl_of(&[0], &[PATIENT, "endpoint", "hashkv", "--cluster", "--explain"]);
+    (printed.code, format!("{}{}", String::from_utf8_lossy(&printed.out), printed.err))
+}
+
+/// Starts a voter with etcd's corruption checks, and an equal learner whose quota is exceeded. They have revision 2.
+fn voter_and_learner(voter: &Path, is_3_5: bool) -> (Cluster, usize, String) {
+    let checks = match is_3_5 {
+        true => ["--experimental-corrupt-check-time=1s", "--experimental-initial-corrupt-check"],
+        false => ["--corrupt-check-time=1s", "--feature-gates=InitialCorruptCheck=true"],
+    };
+    let mut cluster = Cluster::unstarted(&[voter], &["--strict-reconfig-check=false"]);
+    cluster.members[0].flags.extend(checks.map(String::from));
+    cluster.restart(0);
+    cluster.ctl(0, &["put", "fixed", "precious"]);
+
+    let (learner, id) = add_learner(&mut cluster, &balsa());
+    let (code, text) = explain(&cluster);
+    assert!(code == Some(1) && text.contains("has not started"), "{text}");
+
+    cluster.members[learner].flags.push("--quota-backend-bytes=1".into());
+    if is_3_5 {
+        cluster.members[learner].flags.push("--emulated-version=3.5".into());
+    }
+    start_learner(&mut cluster, learner);
+    eventually("the learner is equal", || explain(&cluster).0 == Some(0));
+    (cluster, learner, id)
+}
+
+/// Gives the learner another value with valid checksums. Checks that the tools notice it, and that the voter goes on.
+fn check_differing_learner(cluster: &mut Cluster, learner: usize, id: &str, state: &str) {
+    cluster.stop(learner);
+    assert_eq!(explain(cluster).0, Some(1));
+    let path = cluster.members[learner].data_dir.join("member/snap/db");
+    let mut db = std::fs::read(&path).expect("the database");
+    while let Some(at) = db.windows(8).position(|bytes| bytes == b"precious") {
+        db[at] ^= 1;
+    }
+    backend::bolt::reseal(&mut db);
+    std::fs::write(path, db).expect("a write");
+    start_learner(cluster, learner);
+
+    eventually("the learner notices the difference", || details(cluster, learner)["data"]["state"] == state);
+    let (code, text) = explain(cluster);
+    assert!(code == Some(1) && text.contains("\"fixed\" differs in value"), "{text}");
+    assert!(!text.contains("equal in"), "{text}");
+    let refused = cluster.ctl_of(&[0], &["member", "promote", id]);
+    assert!(refused.err.contains("the data of this learner is damaged or differs"), "{refused:?}");
+
+    let checks = || cluster.log(0).matches("finished peer corruption check").count();
+    let before = checks();
+    eventually("the voter checks its peers", || checks() >= before + 2);
+    cluster.ctl(0, &["put", "after", "1"]);
+    assert_eq!(cluster.ctl(0, &["alarm", "list"]), "");
+}
+
+#[test]
+fn differing_learner_is_reported_and_raises_no_alarm() {
+    let (mut cluster, learner, id) = voter_and_learner(&balsa(), false);
+    check_differing_learner(&mut cluster, learner, &id, "disputed");
+}
+
+#[test]
+#[ignore = "external: Go etcd"]
+fn learner_compares_itself_with_go_etcd_and_cannot_stop_it() {
+    let go = go_etcd();
+    let version = run(&go.etcd, &["--version"], "").out;
+    let (mut cluster, learner, id) = voter_and_learner(&go.etcd, version.starts_with(b"etcd Version: 3.5."));
+    eventually("the learner has compared", || explain(&cluster).1.contains(", up to revision 2\n"));
+
+    cluster.ctl(0, &["put", "other", "1"]);
+    cluster.ctl(0, &["compaction", "--physical", "3"]);
+    eventually("the learner compares at the compact revision", || {
+        explain(&cluster).1.contains(" comparisons, up to revision 3\n")
+    });
+
+    cluster.ctl(0, &["put", "other", "2"]);
+    check_differing_learner(&mut cluster, learner, &id, "damaged");
+    cluster.stop(0);
+    cluster.restart(0);
+    cluster.ctl(0, &["put", "after", "2"]);
 }

@@ -296,6 +296,12 @@ async fn details(client: &Client) -> Option<Value> {
     serde_json::from_str::<Value>(response.body()).ok().filter(|page| page.get("syncs").is_some())
 }
 
+/// Returns what a Balsa member knows about its own data.
+pub async fn data_health(client: &Client) -> Option<health::Data> {
+    let page = details(client).await?;
+    health::Data::deserialize(&page["data"]).ok()
+}
+
 /// Balsa reports all its certificate files. Of Go etcd, only the certificates that it presents to clients are known.
 async fn certificates(client: &Client, metrics: Option<&Metrics>) -> Vec<(String, f64)> {
     let files = metrics.map_or(Vec::new(), |metrics| metrics.by_label(CERTIFICATE_EXPIRY, "file"));

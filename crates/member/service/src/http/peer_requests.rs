@@ -222,6 +222,12 @@ async fn hash_kv(member: &Arc<Member>, request: Request<Incoming>) -> Response<B
     let Ok(HashRequest { revision }) = serde_json::from_slice(&body) else {
         return refuse(StatusCode::BAD_REQUEST, "error unmarshalling request");
     };
+    // A differing hash makes a leader raise CORRUPT, and a starting member exit. Both skip a peer that returns an error.
+    // A member that does not list itself yet may be a learner too.
+    let may_be_learner = member.store().members().list.get(&member.id()).is_none_or(|own| own.is_learner);
+    if may_be_learner {
+        return refuse(StatusCode::CONFLICT, "a Balsa learner compares its hash itself; no action is needed");
+    }
     let kv = member.store().kv().clone();
     let background = member.background();
     match background.run_for(None, &background.peer_hashes, move |_| kv.hash_kv(revision)).await {

@@ -98,10 +98,21 @@ pub fn needs_right_data(method: Method) -> bool {
 }
 
 /// Returns whether learners serve the method. The handler of Range rejects linearizable reads. Unlike in etcd, a
-/// learner can be defragmented, and a client can log in to do so.
+/// learner can be defragmented and hashed, and a client can log in to do so.
 fn served_by_learner(method: Method) -> bool {
-    use Method::{Authenticate, KvRange, MaintenanceDefragment, MaintenanceSnapshot, MaintenanceStatus};
-    matches!(method, KvRange | MaintenanceStatus | MaintenanceSnapshot | MaintenanceDefragment | Authenticate)
+    use Method::{
+        Authenticate, KvRange, MaintenanceDefragment, MaintenanceHashKv, MaintenanceSnapshot,
+        MaintenanceStatus,
+    };
+    matches!(
+        method,
+        KvRange
+            | MaintenanceStatus
+            | MaintenanceSnapshot
+            | MaintenanceDefragment
+            | MaintenanceHashKv
+            | Authenticate
+    )
 }
 
 /// Waits until there has been no leader for `LEADERLESS_ELECTIONS` election timeouts. Never returns if the client

@@ -6,9 +6,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use engine::peer::rpc_client::{self, Hash};
+use engine::peer::rpc_client::{self, Hash, RequestError};
 use engine::{AuthInfo, Engine, Field};
 use golang::hex;
+use http::StatusCode;
 use logging as log;
 use mvcc::HashKv;
 use proto::etcdserverpb as pb;
@@ -239,7 +240,7 @@ fn hash_timeout(request_timeout: Duration, size_bytes: u64) -> Duration {
     request_timeout + Duration::from_secs(size_bytes / HASHED_BYTES_PER_SECOND)
 }
 
-/// Requests the hashes of all other members at a revision.
+/// Requests the hashes of all other members at a revision. Omits Balsa learners, which withhold theirs.
 async fn peer_hashes(engine: &Engine, revision: i64) -> Vec<Peer> {
     let mut peers = Vec::new();
     for other in engine.store().members().list.values().filter(|other| other.id != engine.id()) {
@@ -250,7 +251,11 @@ async fn peer_hashes(engine: &Engine, revision: i64) -> Vec<Peer> {
             revision,
             hash_timeout(engine.request_timeout(), engine.store().size_in_use_bytes()),
         );
-        let hash = request.await.inspect_err(|error| {
+        let response = request.await;
+        if other.is_learner && matches!(response, Err(RequestError::Refused(StatusCode::CONFLICT, _))) {
+            continue;
+        }
+        let hash = response.inspect_err(|error| {
             log::warning!(
                 "failed hash kv request",
                 "local-member-id" = hex(engine.id()),

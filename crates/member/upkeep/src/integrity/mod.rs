@@ -2,9 +2,11 @@
 //!
 //! [`task`] compares the members, with the requests of [`survey`], which [`routes`] serves from the states that are
 //! pinned here. [`repair`] fetches a copy while the member is stopped. [`corruption`] has the optional checks of etcd.
+//! [`learner`] compares a learner with Go voters.
 
 mod compaction;
 mod corruption;
+mod learner;
 mod members;
 mod metrics;
 pub mod repair;
@@ -22,7 +24,7 @@ use engine::feature::{Feature, Route, health_field};
 use engine::metrics::Row;
 use engine::thread::background::WorkLimit;
 use futures_util::future::BoxFuture;
-use load::health::{Data, DataState};
+use load::health::{Data, DataState, GoComparisons};
 use parking_lot::Mutex;
 use raft::Index;
 use replica::{PinRequest, Pinned};
@@ -42,6 +44,8 @@ pub struct Integrity {
     digests: WorkLimit,
     /// Index of the last comparison that had a result, and whether the member was intact.
     compared: Mutex<Option<(Index, bool)>>,
+    /// The results of [`learner`], once it has found a Go voter.
+    go_comparisons: Mutex<Option<GoComparisons>>,
     /// Index of the last digest that this member has computed.
     digested: Mutex<Option<Index>>,
     /// Whether another member has found that digest right, until the schedule knows it.
@@ -85,6 +89,7 @@ impl Integrity {
             repair_hold_ms,
             digests: WorkLimit::new(1),
             compared: Mutex::default(),
+            go_comparisons: Mutex::default(),
             digested: Mutex::default(),
             is_confirmed: AtomicBool::new(false),
             requested: watch::Sender::new(0),
@@ -314,9 +319,10 @@ impl Feature for Integrity {
             _ => DataState::Unknown,
         };
         let checksummed_percent = self.covered_share().map(|share| (share * 1000.0).floor() / 10.0);
+        let go_comparisons = self.go_comparisons.lock().clone();
         Some(health_field(
             "data",
-            Data { state, compared_index: index.map(|index| index.0), checksummed_percent },
+            Data { state, compared_index: index.map(|index| index.0), checksummed_percent, go_comparisons },
         ))
     }
 }

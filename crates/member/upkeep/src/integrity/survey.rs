@@ -100,6 +100,17 @@ impl<'a> Survey<'a> {
         );
     }
 
+    /// Returns whether the member at `urls` responds, but lacks the routes of Balsa.
+    pub async fn is_go_etcd(&self, urls: &[String]) -> bool {
+        for url in urls {
+            let Some(request) = self.request("status", Bytes::new()) else { continue };
+            if let Ok(response) = self.dialer.request(url, request, RESPONSE_BYTES_MAX, TIMEOUT).await {
+                return response.status() == StatusCode::NOT_FOUND;
+            }
+        }
+        false
+    }
+
     /// Returns the status of each member that has responded.
     pub fn statuses(&self) -> impl Iterator<Item = &Status> {
         self.peers.values().map(|(_, status)| status)

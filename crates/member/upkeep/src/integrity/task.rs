@@ -41,6 +41,7 @@ pub async fn run(integrity: &Integrity) {
         () = follow_until_repair(integrity, schedule) => integrity.needs_repair.notify_one(),
         () = check_compactions(integrity) => {}
         () = compare_after_alarms(integrity), if engine.config().auto_repair => {}
+        () = super::learner::run(integrity) => {}
         () = poll => {}
         finding = super::members::watch(integrity) => engine.failure().contradict(finding),
         () = engine.wait_stopping() => {}
@@ -102,6 +103,11 @@ async fn follow_until_repair(integrity: &Integrity, mut schedule: Schedule) {
                 let comparison = compare(integrity, schedule.must_read(now_ms())).await;
                 schedule.compared(now_ms(), &comparison, engine.store().size_in_use_bytes());
                 if comparison.has_read(engine.id()) {
+                    // A base of the backup may be waiting for the result.
+                    let is_requested = requested > *integrity.served.borrow();
+                    if is_requested {
+                        super::learner::compare(integrity).await;
+                    }
                     integrity.served.send_replace(requested);
                 }
             }

@@ -3,6 +3,7 @@
 //! All reads are at fixed revisions, so concurrent writes do not matter. A binary search with hashes finds the revision
 //! at which the histories part. The keys at that revision show differences that were overwritten later.
 mod diff;
+mod learner;
 mod read;
 mod report;
 
@@ -28,21 +29,31 @@ pub async fn run(mut call: Call) -> Result<(), Failure> {
         revision => Some(revision),
     };
     let session = connect(&mut call).await?;
+    let mut unreachable = Vec::new();
+    if call.flags.is_on("cluster") {
+        unreachable.extend(learner::unstarted(&session.client).await?);
+    }
     let endpoints = super::endpoints(&call, &session).await?;
-    let (members, unreachable) = Members::connect(&session.client, &endpoints).await;
+    let (members, problems) = Members::connect(&session.client, &endpoints).await;
+    unreachable.extend(problems);
     if members.endpoints.len() < 2 {
         unreachable.iter().for_each(|problem| eprintln!("{}", cli::printable(&problem.to_string())));
         return Err(failure(
-            "--explain needs two voting members that respond; use --cluster or more --endpoints",
+            "--explain needs two voting members that respond, or one and a learner; use --cluster or more --endpoints",
         ));
     }
     let mut report = compare_with_retries(&members, revision).await.map_err(failure)?;
     report.problems.extend(unreachable);
+    report.learners = members.learners().await;
     let lines =
         if session.style.format == Format::Json { vec![report.json().to_string()] } else { report.lines() };
     lines.iter().for_each(|line| println!("{}", cli::printable(line)));
     if report.is_equal() {
         Ok(())
+    } else if report.has_damaged_learner() {
+        Err(failure(
+            "a learner is damaged; remove it with `etcdctl member remove`, and compare the others again",
+        ))
     } else if report.members_differ() {
         Err(failure(
             "the members differ; run `etcdctl diagnostic` to see who is damaged, because a majority can share one bad copy. Start the wrong members with --auto-repair (Balsa), or use `etcdctl member replace`",

@@ -9,6 +9,7 @@ use prost::Message;
 use proto::etcdserverpb::{HashKvRequest, HashKvResponse, RangeRequest, StatusRequest};
 
 use super::diff::{self, Difference};
+use super::learner::{self, Learner};
 
 /// Size of a page that the number of requested keys aims for.
 const PAGE_BYTES: usize = 4 << 20;
@@ -27,10 +28,15 @@ pub enum Problem {
         reason: String,
         kind: ErrorKind,
     },
+    /// A learner cannot be compared.
+    Learner {
+        name: String,
+        reason: String,
+    },
 }
 
 impl Problem {
-    fn new(endpoint: &str, error: &Error) -> Problem {
+    pub fn new(endpoint: &str, error: &Error) -> Problem {
         match error.kind() {
             ErrorKind::Compacted => Problem::Compaction,
             kind => Problem::Member { endpoint: endpoint.to_owned(), reason: reason(error), kind },
@@ -44,10 +50,19 @@ impl Problem {
 
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Problem::Member { endpoint, reason, kind } = self else {
-            return f.write_str(
-                "a member has compacted the history to compare; try again between compactions, without --rev",
-            );
+        let (endpoint, reason, kind) = match self {
+            Problem::Member { endpoint, reason, kind } => (endpoint, reason, kind),
+            Problem::Learner { name, reason } => {
+                return write!(
+                    f,
+                    "the learner {name} {reason}; check it, or name only the voters in --endpoints"
+                );
+            }
+            Problem::Compaction => {
+                return f.write_str(
+                    "a member has compacted the history to compare; try again between compactions, without --rev",
+                );
+            }
         };
         let advice = match kind {
             ErrorKind::Timeout => "raise --command-timeout",
@@ -64,10 +79,11 @@ impl fmt::Display for Problem {
 pub struct Members {
     pub endpoints: Vec<String>,
     clients: Vec<Client>,
+    is_learner: Vec<bool>,
 }
 
 impl Members {
-    /// Connects once to each voting member at `endpoints`. Also returns the errors of the endpoints that fail.
+    /// Connects once to each member at `endpoints`. Also returns the errors of the endpoints that fail.
     pub async fn connect(client: &Client, endpoints: &[String]) -> (Members, Vec<Problem>) {
         let probes = endpoints.iter().map(|endpoint| async move {
             let client = client.for_endpoint(endpoint).accepting_damage();
@@ -75,21 +91,44 @@ impl Members {
             client.status(StatusRequest {}).await.map(|status| (status, client))
         });
         let (mut members, mut problems, mut ids) = (Members::default(), Vec::new(), BTreeSet::new());
-        for (endpoint, probe) in endpoints.iter().zip(join_all(probes).await) {
-            match probe {
-                Err(error) => problems.push(Problem::new(endpoint, &error)),
-                Ok((status, _)) if status.is_learner => {
-                    eprintln!("Skipping {}: learners do not return hashes", cli::printable(endpoint));
+        let probes = join_all(probes).await;
+        let newest =
+            probes.iter().flatten().map(|(status, _)| status.header.unwrap_or_default().revision).max();
+        for (endpoint, probe) in endpoints.iter().zip(probes) {
+            let (status, client) = match probe {
+                Ok(responded) => responded,
+                Err(error) => {
+                    problems.push(Problem::new(endpoint, &error));
+                    continue;
                 }
-                Ok((status, client)) => {
-                    if ids.insert(status.header.map(|header| (header.cluster_id, header.member_id))) {
-                        members.endpoints.push(endpoint.clone());
-                        members.clients.push(client);
-                    }
-                }
+            };
+            if !ids.insert(status.header.map(|header| (header.cluster_id, header.member_id))) {
+                continue;
             }
+            if status.is_learner
+                && let Err(problem) = learner::wait_comparable(&client, endpoint, newest.unwrap_or(0)).await
+            {
+                problems.push(problem);
+                continue;
+            }
+            members.endpoints.push(endpoint.clone());
+            members.clients.push(client);
+            members.is_learner.push(status.is_learner);
         }
         (members, problems)
+    }
+
+    /// Returns the learners that serve their health page.
+    pub async fn learners(&self) -> Vec<Learner> {
+        let mut learners = Vec::new();
+        for (at, client) in self.clients.iter().enumerate() {
+            if self.is_learner[at]
+                && let Some(data) = diagnosis::collect::data_health(client).await
+            {
+                learners.push(Learner { endpoint: self.endpoints[at].clone(), data });
+            }
+        }
+        learners
     }
 
     async fn call_all<'a, R, F: Future<Output = Result<R, Error>>>(
@@ -105,15 +144,22 @@ impl Members {
 
     /// Returns the latest revision of each member, and whether the revisions are known to have drifted.
     pub async fn revisions(&self) -> Result<(Vec<i64>, bool), Problem> {
-        let read = async |serializable| -> Result<Vec<i64>, Problem> {
-            let request = RangeRequest { serializable, count_only: true, ..client::range::key("\0") };
-            let responses = self.call_all(|_, client| client.range(request.clone())).await?;
+        let read = async |serializable: bool| -> Result<Vec<i64>, Problem> {
+            let request = RangeRequest { count_only: true, ..client::range::key("\0") };
+            let responses = self.call_all(|at, client| {
+                let serializable = serializable || self.is_learner[at];
+                client.range(RangeRequest { serializable, ..request.clone() })
+            });
+            let responses = responses.await?;
             Ok(responses.iter().map(|response| response.header.unwrap_or_default().revision).collect())
         };
         // Members without a leader can be compared too, but their drift looks like lag.
         let Ok(earlier) = read(false).await else { return Ok((read(true).await?, false)) };
         let later = read(false).await?;
-        let have_drifted = diff::have_drifted(&earlier, &later);
+        // A learner may lag, but must not be ahead of a later read from a voter.
+        let of_voters: Vec<i64> =
+            (0..later.len()).filter(|at| !self.is_learner[*at]).map(|at| later[at]).collect();
+        let have_drifted = !of_voters.is_empty() && diff::have_drifted(&earlier, &of_voters);
         Ok((later, have_drifted))
     }
 

@@ -4,6 +4,7 @@ use proto::etcdserverpb::HashKvResponse;
 use serde_json::{Value, json};
 
 use super::diff::{self, Difference, Group, Record};
+use super::learner::Learner;
 use super::read::Problem;
 
 #[derive(Default)]
@@ -16,6 +17,7 @@ pub struct Report {
     /// The hash of each member at the common revision. Empty if one is not available.
     pub hashes: Vec<HashKvResponse>,
     pub comparisons: Vec<Comparison>,
+    pub learners: Vec<Learner>,
     pub problems: Vec<Problem>,
 }
 
@@ -45,8 +47,12 @@ impl Report {
         self.have_drifted || self.names_keys() || diff::hashes_differ(&self.hashes) == Some(true)
     }
 
+    pub fn has_damaged_learner(&self) -> bool {
+        self.learners.iter().any(Learner::is_damaged)
+    }
+
     pub fn is_equal(&self) -> bool {
-        !self.members_differ() && self.problems.is_empty()
+        !self.members_differ() && !self.has_damaged_learner() && self.problems.is_empty()
     }
 
     fn endpoints_of(&self, group: &Group) -> Vec<&str> {
@@ -82,6 +88,7 @@ impl Report {
                 "Reads do not show the difference. Compare snapshots with `etcdutl dump db`.".to_owned(),
             );
         }
+        lines.extend(self.learners.iter().flat_map(|learner| learner.lines(self.members_differ())));
         lines.extend(self.problems.iter().map(|problem| format!("Incomplete: {problem}")));
         lines.dedup();
         lines
@@ -132,6 +139,7 @@ impl Report {
             "Drifted": self.have_drifted,
             "Members": (0..self.endpoints.len()).map(member).collect::<Value>(),
             "Comparisons": self.comparisons.iter().map(comparison).collect::<Value>(),
+            "Learners": self.learners.iter().map(Learner::json).collect::<Value>(),
             "Problems": self.problems.iter().map(Problem::to_string).collect::<Value>(),
         })
     }

@@ -1,0 +1,222 @@
+//! Compares the keys of a learner with those of Go voters, which take no part in the comparisons of `task`
+//! (docs/evaluate.md). The learner judges only itself, and raises no alarm.
+//!
+//! A Go member applies no writes while it hashes. The learner therefore asks one voter, if possible a follower, and
+//! asks the others only if that one does not confirm its hash.
+
+use std::time::Duration;
+
+use engine::Engine;
+use engine::peer::rpc_client;
+use logging as log;
+use rand::seq::SliceRandom as _;
+use replica::{Condition, Standing};
+use tokio::time::sleep;
+
+use super::Integrity;
+use super::survey::{Survey, digest_timeout};
+
+/// Interval at which the member checks whether it has caught up.
+const POLL: Duration = Duration::from_secs(1);
+/// The pause between two comparisons doubles each time, within these limits.
+const PAUSE_MIN: Duration = Duration::from_secs(5);
+const PAUSE_MAX: Duration = Duration::from_secs(3600);
+/// The pause lasts at least one second for this much data.
+const PAUSE_BYTES_PER_SECOND: u64 = 1 << 20;
+/// Time for a follower to apply the revision that the learner has hashed.
+const FOLLOWER_LAG: Duration = Duration::from_millis(200);
+/// Time after which a difference is checked again. A hash during a compaction can differ although the data is equal.
+const RECHECK_DELAY: Duration = Duration::from_secs(3);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Outcome {
+    /// The hashes at this revision are equal.
+    Equal(i64),
+    /// A majority of the voters agrees on another hash at this revision.
+    Differs(i64),
+    /// The reason appears on the health page, so it has no names or addresses.
+    Undecided(&'static str),
+}
+
+/// Compares regularly while this member is a learner. Never returns.
+pub async fn run(integrity: &Integrity) {
+    let engine = &*integrity.engine;
+    let mut pause = Duration::ZERO;
+    while !is_voter(engine) {
+        if !engine.is_learner() || engine.linearize().await.is_err() {
+            sleep(POLL).await;
+            continue;
+        }
+        compare(integrity).await;
+        pause = next_pause(pause, engine.store().size_in_use_bytes());
+        sleep(pause).await;
+    }
+    std::future::pending().await
+}
+
+/// A member that joins is neither a voter nor a learner until it has applied its own addition.
+fn is_voter(engine: &Engine) -> bool {
+    engine.store().members().list.get(&engine.id()).is_some_and(|own| !own.is_learner)
+}
+
+fn next_pause(last: Duration, size_bytes: u64) -> Duration {
+    (last * 2).max(Duration::from_secs(size_bytes / PAUSE_BYTES_PER_SECOND)).clamp(PAUSE_MIN, PAUSE_MAX)
+}
+
+/// Compares once and records the result, if this member is an undamaged learner beside Go voters.
+pub async fn compare(integrity: &Integrity) {
+    let engine = &*integrity.engine;
+    let before = engine.database().standing();
+    if !engine.is_learner() || before.is_damaged() {
+        return;
+    }
+    let voters = go_voters(engine).await;
+    if voters.is_empty() {
+        if let Some(results) = integrity.go_comparisons.lock().as_mut() {
+            results.problem = Some("no Go voter responds".to_owned());
+        }
+        return;
+    }
+
+    let mut outcome = compare_hashes(engine, &voters).await;
+    if matches!(outcome, Outcome::Differs(_)) {
+        sleep(RECHECK_DELAY).await;
+        outcome = compare_hashes(engine, &voters).await;
+    }
+    if matches!(outcome, Outcome::Differs(_)) {
+        mark_wrong(integrity, before).await;
+    }
+    report(integrity, outcome);
+}
+
+/// Returns the Go voters that respond, in random order, but with the leader last.
+async fn go_voters(engine: &Engine) -> Vec<store::Member> {
+    let survey = Survey::new(engine.peers().dialer(), engine.peers().identity(), &[]).await;
+    let members = engine.store().members();
+    let mut voters = Vec::new();
+    for member in members.list.values() {
+        if !member.is_learner && survey.is_go_etcd(&member.peer_urls).await {
+            voters.push(member.clone());
+        }
+    }
+    let leader = engine.leadership().soft_state().leader.0;
+    voters.shuffle(&mut rand::rng());
+    voters.sort_by_key(|voter| voter.id == leader);
+    voters
+}
+
+async fn compare_hashes(engine: &Engine, voters: &[store::Member]) -> Outcome {
+    let kv = engine.store().kv().clone();
+    let Some(Ok(own)) = engine.background().run(move || kv.hash_kv(0)).await else {
+        return Outcome::Undecided("the learner cannot hash its keys");
+    };
+    sleep(FOLLOWER_LAG).await;
+
+    // For the compact revision, Go etcd returns an error or an old hash. For 0, it hashes its latest revision.
+    let revision = if own.hash_revision == own.compact_revision { 0 } else { own.hash_revision };
+    let dialer = engine.peers().dialer();
+    let timeout = digest_timeout(engine.store().size_in_use_bytes());
+    let mut hashes = Vec::new();
+    for voter in voters {
+        match rpc_client::hash_kv(dialer, &voter.peer_urls, engine.cluster_id(), revision, timeout).await {
+            Ok(theirs) => {
+                let is_same_revision = revision != 0 || theirs.revision() == own.hash_revision;
+                if is_same_revision && theirs.compact_revision == own.compact_revision {
+                    hashes.push(theirs.hash);
+                }
+            }
+            Err(error) => log::info!(
+                "a Go voter has returned no hash",
+                "remote-peer-id" = golang::hex(voter.id),
+                "error" = error.to_string()
+            ),
+        }
+        if hashes == [own.hash] {
+            break;
+        }
+    }
+    let voter_count = engine.store().members().voters().count();
+    judge(own.hash_revision, own.hash, &hashes, voter_count)
+}
+
+/// `hashes` are those of the voters that have hashed the same revisions as the learner.
+fn judge(revision: i64, own: u32, hashes: &[u32], voter_count: usize) -> Outcome {
+    let count = |hash: u32| hashes.iter().filter(|other| **other == hash).count();
+    if hashes.is_empty() {
+        Outcome::Undecided("no Go voter has returned a hash of the same revisions")
+    } else if count(own) == hashes.len() {
+        Outcome::Equal(revision)
+    } else if hashes.iter().any(|hash| *hash != own && count(*hash) > voter_count / 2) {
+        Outcome::Differs(revision)
+    } else {
+        Outcome::Undecided("a Go voter has another hash, which no majority confirms")
+    }
+}
+
+/// Ends the reads and the backup of this member, unless a snapshot has replaced its database since `before`.
+async fn mark_wrong(integrity: &Integrity, before: Standing) {
+    let engine = &integrity.engine;
+    let database = engine.database().clone();
+    let after = Standing { condition: Condition::Wrong, ..before.clone() };
+    let saved = engine.background().run(move || database.record_standing(&before, after)).await;
+    if let Some(Err(error)) = saved {
+        log::warning!(
+            "failed to save the result of a comparison; check the disk",
+            "error" = error.to_string()
+        );
+    }
+    engine.publish_standing();
+    integrity.update_metrics();
+}
+
+fn report(integrity: &Integrity, outcome: Outcome) {
+    let mut slot = integrity.go_comparisons.lock();
+    let results = slot.get_or_insert_default();
+    match outcome {
+        Outcome::Equal(revision) => {
+            results.equal += 1;
+            results.revision = results.revision.max(revision);
+            results.problem = None;
+            log::info!("the keys of this learner equal those of a Go voter", "revision" = revision);
+        }
+        Outcome::Differs(revision) => {
+            results.problem =
+                Some(format!("the keys differ from those of the voters at revision {revision}"));
+            log::error!(
+                "the keys of this learner differ from those of the Go voters; do not promote it. Run \
+                 'etcdctl endpoint hashkv --cluster --explain', and then remove the learner",
+                "revision" = revision
+            );
+        }
+        Outcome::Undecided(reason) => {
+            results.problem = Some(reason.to_owned());
+            log::warning!(
+                "failed to compare this learner with the Go voters; if this recurs, run \
+                 'etcdctl endpoint hashkv --cluster --explain'",
+                "reason" = reason.to_owned()
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_voter_confirms_a_learner_but_only_a_majority_refutes_it() {
+        assert_eq!(judge(9, 1, &[1], 3), Outcome::Equal(9));
+        assert_eq!(judge(9, 1, &[2], 1), Outcome::Differs(9));
+        assert_eq!(judge(9, 1, &[2, 1, 2], 3), Outcome::Differs(9));
+        for hashes in [vec![], vec![2], vec![2, 3], vec![2, 1, 1]] {
+            assert!(matches!(judge(9, 1, &hashes, 3), Outcome::Undecided(_)), "{hashes:?}");
+        }
+    }
+
+    #[test]
+    fn pause_doubles_up_to_an_hour_and_grows_with_the_database() {
+        let seconds = |last_s, size_bytes| next_pause(Duration::from_secs(last_s), size_bytes).as_secs();
+        assert_eq!([0, 5, 2560].map(|last_s| seconds(last_s, 0)), [5, 10, 3600]);
+        assert_eq!([100 << 20, 8 << 30].map(|size_bytes| seconds(0, size_bytes)), [100, 3600]);
+    }
+}
