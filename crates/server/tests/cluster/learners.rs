@@ -96,9 +96,6 @@ fn voter_and_learner(voter: &Path, is_3_5: bool) -> (Cluster, usize, String) {
     cluster.ctl(0, &["put", "fixed", "precious"]);
 
     let (learner, id) = add_learner(&mut cluster, &balsa());
-    let (code, text) = explain(&cluster);
-    assert!(code == Some(1) && text.contains("has not started"), "{text}");
-
     cluster.members[learner].flags.push("--quota-backend-bytes=1".into());
     if is_3_5 {
         cluster.members[learner].flags.push("--emulated-version=3.5".into());
@@ -160,4 +157,26 @@ fn learner_compares_itself_with_go_etcd_and_cannot_stop_it() {
     cluster.stop(0);
     cluster.restart(0);
     cluster.ctl(0, &["put", "after", "2"]);
+}
+
+#[test]
+fn comparison_skips_a_learner_that_has_not_started() {
+    let binary = balsa();
+    let mut cluster = Cluster::start(&[binary.as_path(); 2], &["--strict-reconfig-check=false"]);
+    add_learner(&mut cluster, &binary);
+    let (code, text) = explain(&cluster);
+    assert!(code == Some(0) && text.contains(": the learner has not started"), "{text}");
+}
+
+#[test]
+#[ignore = "external: Go etcd"]
+fn comparison_skips_a_go_learner() {
+    let go = go_etcd();
+    let mut cluster = Cluster::start(&[go.etcd.as_path(); 2], &["--strict-reconfig-check=false"]);
+    let (learner, _) = add_learner(&mut cluster, &go.etcd);
+    cluster.spawn(learner);
+    eventually("the learner is skipped", || {
+        let (code, text) = explain(&cluster);
+        code == Some(0) && text.contains(": learners do not return hashes")
+    });
 }

@@ -23,6 +23,9 @@ const PAUSE_MIN: Duration = Duration::from_secs(5);
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
 /// The pause lasts at least one second for this much data.
 const PAUSE_BYTES_PER_SECOND: u64 = 1 << 20;
+/// Longest delay of the first comparison. A learner that replaces a voter is promoted meanwhile, and so does not
+/// stall a Go voter that the quorum needs.
+const FIRST_DELAY_MAX: Duration = Duration::from_secs(60);
 /// Time for a follower to apply the revision that the learner has hashed.
 const FOLLOWER_LAG: Duration = Duration::from_millis(200);
 /// Time after which a difference is checked again. A hash during a compaction can differ although the data is equal.
@@ -46,6 +49,10 @@ pub async fn run(integrity: &Integrity) {
         if !engine.is_learner() || engine.linearize().await.is_err() {
             sleep(POLL).await;
             continue;
+        }
+        if pause.is_zero() {
+            let delay = Duration::from_secs(engine.store().size_in_use_bytes() / PAUSE_BYTES_PER_SECOND);
+            sleep(delay.min(FIRST_DELAY_MAX)).await;
         }
         compare(integrity).await;
         pause = next_pause(pause, engine.store().size_in_use_bytes());

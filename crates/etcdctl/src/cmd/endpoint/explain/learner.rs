@@ -2,14 +2,15 @@
 use std::time::{Duration, Instant};
 
 use client::{Client, ErrorKind};
+use diagnosis::collect::data_health;
 use diagnosis::members::reason;
 use load::health::{Data, DataState};
 use proto::etcdserverpb::{HashKvRequest, MemberListRequest, StatusRequest};
 use serde_json::{Value, json};
 
 use super::read::Problem;
-use crate::failure::Failure;
 
+const NOT_FOR_LEARNER: &str = "rpc not supported for learner";
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL: Duration = Duration::from_millis(100);
 
@@ -64,22 +65,29 @@ impl Learner {
     }
 }
 
-/// Fails unless the learner returns hashes and reaches `revision`. It serves no linearizable read that would wait.
-pub async fn wait_comparable(client: &Client, endpoint: &str, revision: i64) -> Result<(), Problem> {
+/// Waits until the learner reaches `revision`. Returns false for Go etcd and Balsa up to 0.1.2, which return no hashes.
+pub async fn wait_comparable(client: &Client, endpoint: &str, revision: i64) -> Result<bool, Problem> {
     let problem = |reason: String| Problem::Learner { name: endpoint.to_owned(), reason };
     // A future revision is refused before any data is read.
     if let Err(error) = client.hash_kv(HashKvRequest { revision: i64::MAX }).await
         && error.kind() != ErrorKind::FutureRevision
     {
+        // The client may retry the refusal of Go etcd 3.5 until it times out. Only Balsa has the health page.
+        let is_unsupported = reason(&error).contains(NOT_FOR_LEARNER)
+            || (error.kind() == ErrorKind::Timeout && data_health(client).await.is_none());
+        if is_unsupported {
+            return Ok(false);
+        }
         return Err(problem(format!("returns no hash ({})", reason(&error))));
     }
 
+    // A learner serves no linearizable read that would wait.
     let start = Instant::now();
     loop {
         let status = client.status(StatusRequest {}).await.map_err(|error| Problem::new(endpoint, &error))?;
         let reached = status.header.unwrap_or_default().revision;
         if reached >= revision {
-            return Ok(());
+            return Ok(true);
         }
         if start.elapsed() >= CATCH_UP_TIMEOUT {
             return Err(problem(format!("has only reached revision {reached} of {revision}")));
@@ -88,11 +96,12 @@ pub async fn wait_comparable(client: &Client, endpoint: &str, revision: i64) -> 
     }
 }
 
-/// Returns a problem for each learner that `--cluster` misses, because it has published no client URL.
-pub async fn unstarted(client: &Client) -> Result<Vec<Problem>, Failure> {
-    let members = client.member_list(MemberListRequest { linearizable: true }).await?.members;
-    let unstarted = members.iter().filter(|member| member.is_learner && member.client_ur_ls.is_empty());
-    let problem =
-        |id: u64| Problem::Learner { name: format!("{id:x}"), reason: "has not started".to_owned() };
-    Ok(unstarted.map(|member| problem(member.id)).collect())
+/// Names each learner that `--cluster` misses, because it has published no client URL.
+pub async fn report_unstarted(client: &Client) {
+    let Ok(list) = client.member_list(MemberListRequest { linearizable: true }).await else { return };
+    for member in list.members {
+        if member.is_learner && member.client_ur_ls.is_empty() {
+            eprintln!("Skipping {:x}: the learner has not started", member.id);
+        }
+    }
 }

@@ -29,13 +29,11 @@ pub async fn run(mut call: Call) -> Result<(), Failure> {
         revision => Some(revision),
     };
     let session = connect(&mut call).await?;
-    let mut unreachable = Vec::new();
-    if call.flags.is_on("cluster") {
-        unreachable.extend(learner::unstarted(&session.client).await?);
-    }
     let endpoints = super::endpoints(&call, &session).await?;
-    let (members, problems) = Members::connect(&session.client, &endpoints).await;
-    unreachable.extend(problems);
+    if call.flags.is_on("cluster") {
+        learner::report_unstarted(&session.client).await;
+    }
+    let (members, unreachable) = Members::connect(&session.client, &endpoints).await;
     if members.endpoints.len() < 2 {
         unreachable.iter().for_each(|problem| eprintln!("{}", cli::printable(&problem.to_string())));
         return Err(failure(

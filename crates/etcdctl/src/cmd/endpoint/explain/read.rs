@@ -105,11 +105,18 @@ impl Members {
             if !ids.insert(status.header.map(|header| (header.cluster_id, header.member_id))) {
                 continue;
             }
-            if status.is_learner
-                && let Err(problem) = learner::wait_comparable(&client, endpoint, newest.unwrap_or(0)).await
-            {
-                problems.push(problem);
-                continue;
+            if status.is_learner {
+                match learner::wait_comparable(&client, endpoint, newest.unwrap_or(0)).await {
+                    Ok(true) => {}
+                    Ok(false) => {
+                        eprintln!("Skipping {}: learners do not return hashes", cli::printable(endpoint));
+                        continue;
+                    }
+                    Err(problem) => {
+                        problems.push(problem);
+                        continue;
+                    }
+                }
             }
             members.endpoints.push(endpoint.clone());
             members.clients.push(client);
