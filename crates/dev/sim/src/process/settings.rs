@@ -41,6 +41,8 @@ pub(super) fn node_config(member: u64, seed: u64, limits: BufferLimits, rng: &mu
         compaction_step: 5,
         held_bytes_max: *rng.pick(&[0, 300, 2000, BACKLOG_BYTES_MAX / 4]),
         backlog_bytes_max: BACKLOG_BYTES_MAX,
+        // As in the server, a single append is smaller than the backlog.
+        message_bytes_max: BACKLOG_BYTES_MAX / 2,
         uncommitted_bytes_max: 2 * BACKLOG_BYTES_MAX,
         ahead_bytes_max: *rng.pick(&[200, BACKLOG_BYTES_MAX, BACKLOG_BYTES_MAX]),
         ahead_entries_max: limits.ops * replica::OPS_FACTOR_MAX,
