@@ -42,9 +42,9 @@ fn damaged_value_is_reported_even_if_no_watcher_needs_it() {
 }
 
 #[test]
-fn damaged_key_cancels_a_watcher_of_any_key() {
+fn damaged_key_cancels_each_watcher_that_reads_past_it() {
     let mut w = damaged(&["key-4"]);
-    w.add(key_from_start("other")).unwrap();
+    w.add(key_from_start("key-6")).unwrap();
     w.catch_up();
     assert!(w.take_responses()[1].contains("revoked"));
 }
