@@ -72,27 +72,63 @@ fn store_that_was_emptied_during_a_stop_is_reported() {
     assert_eq!(timelines(dir), [2]);
 }
 
-#[test]
-#[ignore = "external: user namespaces"]
-fn disk_below_a_missing_mount_gets_no_backup() {
-    let scratch = tempfile::tempdir().unwrap();
-    let dir = scratch.path();
+/// Prepares a member that sees `source`, a name in `dir`, at `target`.
+fn prepare_with_mount(dir: &Path, source: &str, target: &Path) -> Cluster {
     cluster::external::require_program("unshare");
-    let (etcd, shown) = (balsa(), dir.display());
     let script = format!(
-        "#!/bin/sh\nexec unshare -rm sh -c 'mount --bind {shown}/share {shown}/backup && exec \"$@\"' sh {} \"$@\"",
-        etcd.display()
+        "#!/bin/sh\nexec unshare -rm sh -c 'mount --bind {} {} && exec \"$@\"' sh {} \"$@\"",
+        dir.join(source).display(),
+        target.display(),
+        balsa().display()
     );
     run(
         Path::new("sh"),
         &["-c", "mkdir share backup; echo \"$0\" > mounted; chmod +x mounted", &script],
         dir,
     );
-    let mut cluster = prepare(dir, Setup::new(&dir.join("mounted"), 1, dir), &[]);
+    prepare(dir, Setup::new(&dir.join("mounted"), 1, dir), &[])
+}
+
+#[test]
+#[ignore = "external: user namespaces"]
+fn new_member_waits_for_a_share_in_fstab() {
+    let scratch = tempfile::tempdir().unwrap();
+    let dir = scratch.path();
+    fs::write(dir.join("fstab"), format!("nas:/etcd {}/backup nfs nofail\n", dir.display())).unwrap();
+    let mut cluster = prepare_with_mount(dir, "fstab", Path::new("/etc/fstab"));
+    cluster.start_all().unwrap();
+    wait_logged(&cluster, 0, "but is not mounted; mount it");
+    assert!(health(&cluster, 0)["restorable"].is_null());
+    assert_eq!(fs::read_dir(dir.join("backup")).unwrap().count(), 0);
+
+    fs::write(dir.join("fstab"), "").unwrap();
+    wait_shipped(&cluster);
+}
+
+#[test]
+fn member_that_starts_without_the_share_reports_it_in_its_first_check() {
+    let scratch = tempfile::tempdir().unwrap();
+    let dir = scratch.path();
+    let mut cluster = start(dir, 3, &[]);
+    wait_shipped(&cluster);
+    cluster.members[2].stop().unwrap();
+    cluster.members[2].variables.push(("ETCD_BACKUP_URL".into(), url(&dir.join("bare"))));
+    // The second check follows only after five minutes.
+    cluster.members[2].variables.push(("ETCD_BACKUP_INTERVAL".into(), "10s".into()));
+    cluster.restart(2).unwrap();
+    eventually("the problem shows", || health(&cluster, 2)["problem"].to_string().contains("the same store"));
+}
+
+#[test]
+#[ignore = "external: user namespaces"]
+fn disk_below_a_missing_mount_gets_no_backup() {
+    let scratch = tempfile::tempdir().unwrap();
+    let dir = scratch.path();
+    let mut cluster = prepare_with_mount(dir, "share", &dir.join("backup"));
     cluster.start_all().unwrap();
     wait_shipped(&cluster);
     cluster.members[0].kill();
-    cluster.members[0].program = etcd;
+    cluster.members[0].program = balsa();
     cluster.restart(0).unwrap();
     wait_logged(&cluster, 0, "backup is not mounted");
     assert!(health(&cluster, 0)["restorable"].is_null());

@@ -77,63 +77,6 @@ pub fn list(root: &Path, dir: PathBuf, after: &str) -> io::Result<Vec<Listed>> {
     Ok(objects)
 }
 
-/// Returns the mount point of the file system that has, or would have, `dir`. Only Linux tells.
-pub fn mount_point(dir: &Path) -> Option<PathBuf> {
-    let dir = dir.ancestors().find_map(|dir| dir.canonicalize().ok())?;
-    let table = String::from_utf8_lossy(&fs::read("/proc/self/mountinfo").ok()?).into_owned();
-    let points = table.lines().filter_map(|line| line.split(' ').nth(4));
-    points
-        .map(|point| PathBuf::from(point.replace("\\040", " ")))
-        .filter(|point| dir.starts_with(point))
-        .max()
-}
-
-/// Returns the nearest ancestor of a missing `root`, if that is empty and has no file system mounted on it.
-pub fn bare_mount_point(root: &Path) -> io::Result<Option<PathBuf>> {
-    let Some(ancestor) = root.ancestors().find(|dir| dir.exists()).filter(|dir| *dir != root) else {
-        return Ok(None);
-    };
-    let ancestor = ancestor.canonicalize()?;
-    let is_empty = fs::read_dir(&ancestor)?.next().is_none();
-    let is_mounted = mount_point(&ancestor).as_ref() == Some(&ancestor);
-    Ok((is_empty && !is_mounted).then_some(ancestor))
-}
-
-/// Returns a mount point of `/etc/fstab` or systemd that should contain `root`, but has nothing mounted on it.
-pub fn missing_mount(root: &Path) -> Option<PathBuf> {
-    let mut points = points_of_fstab(&read_text(Path::new("/etc/fstab")));
-    for entry in fs::read_dir("/etc/systemd/system").into_iter().flatten().flatten() {
-        if entry.path().extension().is_some_and(|extension| extension == "mount") {
-            points.extend(point_of_unit(&read_text(&entry.path())));
-        }
-    }
-    let dir = root.ancestors().find_map(|dir| dir.canonicalize().ok())?;
-    find_missing_mount(points, &dir, &mount_point(&dir)?)
-}
-
-/// A file that cannot be read counts as empty.
-fn read_text(path: &Path) -> String {
-    String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
-}
-
-fn points_of_fstab(fstab: &str) -> Vec<PathBuf> {
-    let entries = fstab.lines().filter(|line| !line.trim_start().starts_with('#'));
-    entries
-        .filter_map(|line| line.split_whitespace().nth(1))
-        .map(|point| PathBuf::from(point.replace("\\040", " ")))
-        .collect()
-}
-
-fn point_of_unit(unit: &str) -> Option<PathBuf> {
-    let mut settings = unit.lines().filter_map(|line| line.split_once('='));
-    settings.find(|(key, _)| key.trim() == "Where").map(|(_, point)| PathBuf::from(point.trim()))
-}
-
-/// Returns one of `points` that contains `dir`, and lies below the mount point that has `dir` now.
-fn find_missing_mount(points: Vec<PathBuf>, dir: &Path, mounted: &Path) -> Option<PathBuf> {
-    points.into_iter().find(|point| dir.starts_with(point) && !mounted.starts_with(point))
-}
-
 pub fn delete(path: &Path) -> io::Result<()> {
     if_found(fs::remove_file(path)).map(drop)
 }
@@ -148,28 +91,6 @@ fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn share_in_fstab_must_be_mounted() {
-        let fstab = "/dev/sda1 / ext4 rw\n#nas:/old /srv nfs rw\nnas:/etcd\t/mnt/backup nfs nofail\n";
-        let find = |dir: &str, mounted: &str| {
-            find_missing_mount(points_of_fstab(fstab), Path::new(dir), Path::new(mounted))
-        };
-        assert_eq!(find("/mnt/backup", "/"), Some(PathBuf::from("/mnt/backup")));
-        assert_eq!(find("/mnt/backup/etcd", "/"), Some(PathBuf::from("/mnt/backup")));
-        assert_eq!(find("/mnt/backup/etcd", "/mnt/backup"), None);
-        assert_eq!(find("/srv/etcd", "/"), None);
-    }
-
-    #[test]
-    fn missing_directory_below_an_empty_one_may_be_unmounted() {
-        let mount = tempfile::tempdir().unwrap();
-        let root = mount.path().join("etcd");
-        assert_eq!(bare_mount_point(&root).unwrap(), Some(mount.path().canonicalize().unwrap()));
-        fs::create_dir(&root).unwrap();
-        assert_eq!(bare_mount_point(&root).unwrap(), None);
-        assert_eq!(bare_mount_point(&mount.path().join("second")).unwrap(), None);
-    }
 
     #[test]
     fn objects_are_shared_with_those_who_may_write_the_backup() {
@@ -187,11 +108,5 @@ mod tests {
                 modes
             );
         }
-    }
-
-    #[test]
-    fn mount_unit_names_its_point() {
-        let unit = "[Mount]\nWhat=nas:/etcd\n#Where=/old\nWhere = /mnt/backup\n";
-        assert_eq!(point_of_unit(unit), Some(PathBuf::from("/mnt/backup")));
     }
 }

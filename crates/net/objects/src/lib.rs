@@ -2,6 +2,7 @@
 
 mod bucket;
 mod directory;
+mod mount;
 mod text_file;
 
 use std::io;
@@ -83,19 +84,26 @@ impl Remote {
     /// Returns the mount point of a directory, if it is known.
     pub fn mount_point(&self) -> Result<Option<PathBuf>, Error> {
         let Place::Directory(root) = &self.place else { return Ok(None) };
-        self.run(self.access(root.clone(), |root| Ok(directory::mount_point(root))))
+        self.run(self.access(root.clone(), |root| Ok(mount::mount_point(root))))
     }
 
-    /// Fails if a directory seems to belong to a file system that is not mounted.
-    pub fn check_mounted(&self) -> Result<(), Error> {
+    /// Fails if the system's configuration puts a directory on a file system that is not mounted.
+    pub fn check_configured_mount(&self) -> Result<(), Error> {
         let Place::Directory(root) = &self.place else { return Ok(()) };
-        if let Some(point) = self.run(self.access(root.clone(), |root| Ok(directory::missing_mount(root))))? {
+        if let Some(point) = self.run(self.access(root.clone(), |root| Ok(mount::missing_mount(root))))? {
             return Err(Error::Failed(format!(
                 "{} is in /etc/fstab or a mount unit, but is not mounted",
                 point.display()
             )));
         }
-        let Some(bare) = self.run(self.access(root.clone(), directory::bare_mount_point))? else {
+        Ok(())
+    }
+
+    /// Fails if a directory seems to belong to a file system that is not mounted.
+    pub fn check_mounted(&self) -> Result<(), Error> {
+        let Place::Directory(root) = &self.place else { return Ok(()) };
+        self.check_configured_mount()?;
+        let Some(bare) = self.run(self.access(root.clone(), mount::bare_mount_point))? else {
             return Ok(());
         };
         Err(Error::Failed(format!(

@@ -21,6 +21,8 @@ pub(super) struct Check {
     /// Since when another member has reported objects that this one does not see.
     unshared_ms: Option<u64>,
     is_unshared: bool,
+    /// Whether this member has ever seen the objects that the others have reported.
+    was_shared: bool,
     /// See [`crate::clock::Clock::outlived`].
     pub outlived: u64,
 }
@@ -132,8 +134,12 @@ impl Shipper {
 
     /// Checks that this member sees the last objects that the others have seen.
     fn check_peers(&mut self, archive: Archive<'_>, source: &mut dyn Source) -> Result<(), Error> {
-        for (member, position) in source.peer_positions() {
+        let positions = source.peer_positions();
+        let has_peers = !positions.is_empty();
+        for (member, position) in positions {
             if self.position.as_ref() != Some(&position) && !has_reached(archive, &position)? {
+                // A new member that writes to a bare mount point must not pass for healthy meanwhile.
+                self.check.is_unshared |= !self.check.was_shared;
                 // After a loss, the other member reports the lost object until its next check.
                 let since_ms = *self.check.unshared_ms.get_or_insert(source.steady_ms());
                 if has_passed(Some(since_ms), self.policy.check_interval_ms(), source.steady_ms()) {
@@ -144,6 +150,7 @@ impl Shipper {
             }
         }
         (self.check.unshared_ms, self.check.is_unshared) = (None, false);
+        self.check.was_shared |= has_peers;
         Ok(())
     }
 }

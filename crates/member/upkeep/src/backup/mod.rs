@@ -219,20 +219,23 @@ fn ship(backup: &Backup, remote: &Remote, stopping: &mpsc::Receiver<()>) -> Resu
         let stepped = read_keys(&config.key_file).and_then(|keys| {
             let archive = Archive { objects: remote, keys: &keys };
             note.check_mount(engine.config(), remote, archive)?;
-            match is_stopping {
+            let stepped = match is_stopping {
                 true => shipper.finish(archive, &mut source).map(|()| 0),
-                false => {
-                    let pause_ms = shipper.step(archive, &mut source)?;
+                false => shipper.step(archive, &mut source).inspect(|_| {
                     // The backup works without this result, and the next step tries again.
                     if let Ok(Some(others)) = shipper.find_other_histories(archive, &mut source) {
                         *backup.state.other_histories.lock() = others;
                     }
-                    Ok(pause_ms)
-                }
+                }),
+            };
+            backup.state.deputy.lock().take().into_iter().for_each(|deputy| shipper.relieve(deputy));
+            if note.position.as_ref() != shipper.position() {
+                // After an unmount during the step, the new position would vouch for the disk below the share.
+                note.check_mount(engine.config(), remote, archive)?;
+                note.position = shipper.position().cloned();
             }
+            stepped
         });
-        backup.state.deputy.lock().take().into_iter().for_each(|deputy| shipper.relieve(deputy));
-        note.position = shipper.position().cloned();
         let is_due = is_stopping || before != (shipper.status().restorable, shipper.is_uploading());
         if is_due {
             note.carryover = shipper.carryover();

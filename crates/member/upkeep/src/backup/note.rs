@@ -49,7 +49,7 @@ impl Note {
         OsDisk.sync_dir(&config.member_dir())
     }
 
-    /// Fails if the file system of a directory is no longer mounted. The disk below it must not stand in for it.
+    /// Fails if the file system of a directory is not mounted. The disk below it must not stand in for it.
     pub fn check_mount(
         &mut self,
         config: &Config,
@@ -57,6 +57,12 @@ impl Note {
         archive: Archive<'_>,
     ) -> Result<(), Error> {
         let Some(current) = remote.mount_point()? else { return Ok(()) };
+        if self.position.is_none() {
+            let advise = |error| {
+                Error::Failed(format!("{error}; mount it, or remove it there to write to the disk below it"))
+            };
+            remote.check_configured_mount().map_err(advise)?;
+        }
         let known = Path::new(&self.mount_point);
         if known != current
             && known.starts_with(&current)
