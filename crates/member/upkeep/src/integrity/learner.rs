@@ -9,6 +9,7 @@ use std::time::Duration;
 use engine::Engine;
 use engine::peer::rpc_client;
 use logging as log;
+use proto::etcdserverpb::RangeRequest;
 use rand::seq::SliceRandom as _;
 use replica::{Condition, Standing};
 use tokio::time::sleep;
@@ -143,7 +144,26 @@ async fn compare_hashes(engine: &Engine, voters: &[store::Member]) -> Outcome {
         }
     }
     let voter_count = engine.store().members().voters().count();
-    judge(own.hash_revision, own.hash, &hashes, voter_count)
+    match judge(own.hash_revision, own.hash, &hashes, voter_count) {
+        // Without a live key, etcd's hash includes whatever a running compaction has not deleted yet.
+        Outcome::Differs(revision) if own.compact_revision > 0 && !has_keys(engine, revision).await => {
+            Outcome::Undecided("the hashes differ, but that of a compacted store without keys proves nothing")
+        }
+        outcome => outcome,
+    }
+}
+
+async fn has_keys(engine: &Engine, revision: i64) -> bool {
+    let kv = engine.store().kv().clone();
+    let all = RangeRequest {
+        key: "\0".into(),
+        range_end: "\0".into(),
+        revision,
+        count_only: true,
+        ..Default::default()
+    };
+    let count = move || kv.range(&store::range::query(&all)).is_ok_and(|found| found.count > 0);
+    engine.background().run(count).await == Some(true)
 }
 
 /// `hashes` are those of the voters that have hashed the same revisions as the learner.
