@@ -79,6 +79,9 @@ impl Arch {
 struct Commit {
     /// The short hash, with `-dirty` if files differ from it.
     sha: String,
+    /// The same for the last commit that changes more than the manual. The programs report it, so that they stay the
+    /// ones that were measured when the manual gets their figures.
+    code_sha: String,
     committer: String,
     unix_time: String,
     /// The time as in e-mail, and as in RFC 3339.
@@ -90,8 +93,15 @@ impl Commit {
     fn read(source: &Path) -> Result<Commit> {
         let git = |args: &[&str]| output(Command::new("git").args(args).current_dir(source));
         let field = |format: &str| git(&["log", "-1", &format!("--format={format}")]);
+        let sha = git(&["describe", "--always", "--dirty", "--exclude=*"])?;
+        let code_sha = if sha.ends_with("-dirty") {
+            sha.clone()
+        } else {
+            git(&["log", "-1", "--format=%h", "--", ":!docs", ":!*.md"])?
+        };
         Ok(Commit {
-            sha: git(&["describe", "--always", "--dirty", "--exclude=*"])?,
+            sha,
+            code_sha,
             committer: field("%cn <%ce>")?,
             unix_time: field("%ct")?,
             date: field("%cD")?,
@@ -237,7 +247,7 @@ impl Build<'_> {
             }
             pgo.optimize(&mut build)?;
         }
-        execute(build.env("BALSA_GIT_SHA", &self.commit.sha).current_dir(self.source))?;
+        execute(build.env("BALSA_GIT_SHA", &self.commit.code_sha).current_dir(self.source))?;
         ["bin", "static", "debug"].iter().try_for_each(|dir| fs::create_dir_all(self.work.join(dir)))?;
         for program in PROGRAMS {
             self.strip(program, &format!("bin/{}", packaged_name(program)))?;
