@@ -28,7 +28,7 @@ advertise-client-urls: {client}
 listen-peer-urls: {listen_peer}
 initial-advertise-peer-urls: {peer}
 
-# These count only while the member has no data. It founds a cluster only if all listed members are empty, and the backup
+# These count only while the member has no data. It starts a cluster only if all listed members are empty, and the backup
 # has no history. Otherwise it joins a cluster that has added it, or logs what it waits for.
 auto-bootstrap: true
 initial-cluster: {cluster}
