@@ -116,7 +116,7 @@ impl Store {
         outcome: &mut Outcome,
     ) -> Result<Response, ApplyError> {
         self.check_alarms(&ctx.request.kind)?;
-        self.check_permission(ctx.request)?;
+        self.check_permission(ctx.request, outcome)?;
         let exceeds_quota = !self.has_space(&ctx.request.kind);
         let response = self.dispatch(ctx, outcome)?;
         if exceeds_quota {
@@ -151,7 +151,7 @@ impl Store {
         Ok(())
     }
 
-    fn check_permission(&self, request: &Request) -> Result<(), ApplyError> {
+    fn check_permission(&self, request: &Request, outcome: &mut Outcome) -> Result<(), ApplyError> {
         if !self.auth.enabled {
             return Ok(());
         }
@@ -160,7 +160,9 @@ impl Store {
             Kind::Put(r) => permission.put(r),
             Kind::Range(r) => permission.range(r),
             Kind::DeleteRange(r) => permission.delete_range(r),
-            Kind::Txn(r) => permission.txn(r),
+            Kind::Txn(r) => {
+                permission.txn(r).inspect_err(|_| outcome.contested = permission.contest(r).map(Box::new))
+            }
             Kind::LeaseRevoke(r) => permission.lease_keys_write(r.id),
             Kind::AuthEnable
             | Kind::AuthDisable

@@ -36,6 +36,8 @@ pub struct Outcome {
     pub tokens: Vec<TokenChange>,
     /// The quota is exceeded and no NOSPACE alarm is active. Propose one before responding.
     pub wants_nospace_alarm: bool,
+    /// The request was refused, but an older Go etcd executes it.
+    pub contested: Option<Box<crate::permission::Contested>>,
     /// Alarms have changed (see [`crate::StoreReader::alarms`]).
     pub alarms_changed: bool,
     /// Users, roles or auth settings have changed.
@@ -72,6 +74,7 @@ impl Outcome {
             leases: Vec::new(),
             tokens: Vec::new(),
             wants_nospace_alarm: false,
+            contested: None,
             alarms_changed: false,
             auth_changed: false,
             members_changed: false,

@@ -15,6 +15,47 @@ use crate::auth::perms::KeyRange;
 use crate::auth::{AuthState, Identity};
 use crate::lease::LeaseTable;
 
+/// How much of a txn a release of etcd checks, from the least to the most. Markers store the numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum TxnChecks {
+    /// Skips nested txns, and the lease and `prev_kv` of a put.
+    TopLevel = 0,
+    /// Skips the lease and `prev_kv` of a put.
+    Nested = 1,
+    /// What Balsa checks.
+    All = 2,
+}
+
+impl TxnChecks {
+    /// Returns the checks of a version of Go etcd.
+    #[must_use]
+    pub fn of_go_etcd(version: &str) -> TxnChecks {
+        let numbers: Vec<u32> = version.split(['.', '-', '+']).map_while(|part| part.parse().ok()).collect();
+        match numbers[..] {
+            [3, 5, 0..=27, ..] | [3, 6, 0..=8, ..] => TxnChecks::TopLevel,
+            [3, 5, 28..=29, ..] | [3, 6, 9..=10, ..] => TxnChecks::Nested,
+            _ => TxnChecks::All,
+        }
+    }
+}
+
+/// A txn that Balsa refuses, but for which an older release of Go etcd may write.
+#[derive(Debug)]
+pub struct Contested {
+    /// The strictest checks that it passes.
+    pub passes: TxnChecks,
+    /// The user who has sent it.
+    pub user: String,
+}
+
+fn may_write(r: &pb::TxnRequest) -> bool {
+    r.success.iter().chain(&r.failure).any(|op| match &op.request {
+        Some(Op::RequestPut(_) | Op::RequestDeleteRange(_)) => true,
+        Some(Op::RequestTxn(nested)) => may_write(nested),
+        Some(Op::RequestRange(_)) | None => false,
+    })
+}
+
 /// Checks the permissions of one user against one state of auth and leases.
 #[derive(Clone, Copy)]
 pub struct PermissionCheck<'a> {
@@ -66,16 +107,38 @@ impl<'a> PermissionCheck<'a> {
         if !self.auth.enabled {
             return Ok(());
         }
+        self.txn_with(TxnChecks::All, r)
+    }
+
+    /// Finds out whether an older release of Go etcd may write for a Txn that [`PermissionCheck::txn`] has refused.
+    #[cold]
+    pub(crate) fn contest(&self, r: &pb::TxnRequest) -> Option<Contested> {
+        let passes = [TxnChecks::Nested, TxnChecks::TopLevel]
+            .into_iter()
+            .find(|checks| self.txn_with(*checks, r).is_ok())?;
+        may_write(r).then(|| Contested { passes, user: self.identity.user.to_owned() })
+    }
+
+    /// Fails only for a [`Contested`] Txn.
+    pub fn uncontested(&self, r: &pb::TxnRequest) -> Result<(), ApplyError> {
+        match self.txn(r) {
+            Err(denial) if self.contest(r).is_some() => Err(denial),
+            _ => Ok(()),
+        }
+    }
+
+    fn txn_with(&self, checks: TxnChecks, r: &pb::TxnRequest) -> Result<(), ApplyError> {
         for compare in &r.compare {
             self.read(&compare.key, &compare.range_end)?;
         }
         for op in r.success.iter().chain(&r.failure) {
             match &op.request {
                 Some(Op::RequestRange(r)) => self.range(r)?,
-                Some(Op::RequestPut(r)) => self.put(r)?,
+                Some(Op::RequestPut(r)) if checks == TxnChecks::All => self.put(r)?,
+                Some(Op::RequestPut(r)) => self.auth.check_write(self.identity, KeyRange::point(&r.key))?,
                 Some(Op::RequestDeleteRange(r)) => self.delete_range(r)?,
-                Some(Op::RequestTxn(r)) => self.txn(r)?,
-                None => {}
+                Some(Op::RequestTxn(r)) if checks >= TxnChecks::Nested => self.txn_with(checks, r)?,
+                Some(Op::RequestTxn(_)) | None => {}
             }
         }
         Ok(())
@@ -146,5 +209,13 @@ mod tests {
         assert_eq!(permission("u", 5).keys_read(&[]), Ok(()));
         assert_eq!(permission("root", 4).keys_read(&["k".into()]), Ok(()), "root may use an older token");
         assert_eq!(permission("", 0).keys_read(&["k".into()]), Err(ApplyError::UserEmpty));
+    }
+
+    #[test]
+    fn go_etcd_has_added_the_checks_of_txns_in_two_steps() {
+        let of = TxnChecks::of_go_etcd;
+        assert_eq!(["3.5.27", "3.6.0-rc.1", "3.6.8"].map(of), [TxnChecks::TopLevel; 3]);
+        assert_eq!(["3.6.9", "3.6.10"].map(of), [TxnChecks::Nested; 2]);
+        assert_eq!(["3.5.30", "3.6.11", "3.7.0", ""].map(of), [TxnChecks::All; 4]);
     }
 }

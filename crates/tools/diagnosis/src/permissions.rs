@@ -26,7 +26,7 @@ fn should_ask(responses: &MemberResponses) -> bool {
 
 fn lacks_checks(version: &str) -> bool {
     let numbers: Vec<u32> = version.split(['.', '-', '+']).map_while(|part| part.parse().ok()).collect();
-    matches!(numbers[..], [3, 5, 0..=27, ..] | [3, 6, 0..=8, ..])
+    matches!(numbers[..], [3, 5, 0..=29, ..] | [3, 6, 0..=10, ..])
 }
 
 #[cfg(test)]
@@ -34,8 +34,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn checks_begin_with_3_5_28_and_3_6_9() {
-        assert!(["3.5.1", "3.5.27", "3.6.0-rc.1", "3.6.8"].into_iter().all(lacks_checks));
-        assert!(!["3.5.28", "3.6.9", "3.7.1", ""].into_iter().any(lacks_checks));
+    fn checks_are_complete_in_3_5_30_and_3_6_11() {
+        assert!(["3.5.1", "3.5.27", "3.6.0-rc.1", "3.6.10"].into_iter().all(lacks_checks));
+        assert!(!["3.5.30", "3.6.11", "3.7.1", ""].into_iter().any(lacks_checks));
     }
 }

@@ -2,13 +2,14 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use backend::Backend;
 use disk::Disk;
 use raft::Index;
 
 use crate::Mutation;
+use crate::data::contested::Releases;
 use crate::data::standing::SharedStanding;
 use crate::mutation::InjectedMutation;
 
@@ -26,6 +27,7 @@ pub struct Database {
     pub(crate) options: backend::Options,
     member_name: Arc<str>,
     pub(crate) standing: Arc<SharedStanding>,
+    pub(super) releases: Arc<Mutex<Releases>>,
     pub(crate) mutation: InjectedMutation,
 }
 
@@ -38,6 +40,7 @@ impl Database {
             options,
             member_name: "NAME".into(),
             standing: Arc::default(),
+            releases: Arc::default(),
             mutation: InjectedMutation::default(),
         }
     }

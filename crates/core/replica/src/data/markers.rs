@@ -28,7 +28,7 @@ const BANNED: &str = "data.banned.";
 const UNNAMED_LOSS: &str = "data.banned.lost-entries";
 
 /// Returns the numbers of each name that has `N` of them after `prefix`.
-fn numbers<const N: usize>(names: &[String], prefix: &str) -> impl Iterator<Item = [u64; N]> {
+pub(super) fn numbers<const N: usize>(names: &[String], prefix: &str) -> impl Iterator<Item = [u64; N]> {
     names.iter().filter_map(move |name| {
         let parts = name.strip_prefix(prefix)?.split('.').map(|part| u64::from_str_radix(part, 16).ok());
         parts.collect::<Option<Vec<u64>>>()?.try_into().ok()

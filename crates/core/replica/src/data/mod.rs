@@ -7,6 +7,7 @@
 pub mod admission;
 pub mod advice;
 pub mod cause;
+mod contested;
 pub mod database;
 pub mod founding;
 mod markers;

@@ -33,6 +33,20 @@ fn failure(error: impl std::fmt::Display) -> Failure {
     Failure::new(code::GENERAL, error.to_string())
 }
 
+fn warn_of_contested_entry(dir: &Path) {
+    let database = replica::Database::new(
+        Arc::new(disk::OsDisk),
+        crate::file::snap_dir(dir),
+        backend::Options::default(),
+    );
+    if let Ok(Some(index)) = database.last_contested() {
+        eprintln!(
+            "Warning: the member has stopped at entry {index}, which only an older Go etcd executes. Unless that has run on \
+             this directory since, the result lacks this write. See docs/switching.md#stricter-permissions."
+        );
+    }
+}
+
 /// Describes a data directory or a file, and keeps a member from starting on it while the returned file is open.
 fn open(path: &Path, wal_dir: &str) -> Result<(Input, Option<File>), Failure> {
     let mut input = Input::of_dir(Arc::new(disk::OsDisk), path);
@@ -49,6 +63,7 @@ fn open(path: &Path, wal_dir: &str) -> Result<(Input, Option<File>), Failure> {
                 ))
             };
             fs::read_dir(path.join("member")).map_err(advice)?;
+            warn_of_contested_entry(path);
         }
     }
     if !wal_dir.is_empty() {

@@ -456,6 +456,11 @@ pub async fn run_txn(
         .await?;
     let reads = || store::txn::possible_reads(request);
     call.check_reads_of_write(reads, auth_info, |permission| permission.txn(request)).await?;
+    if check_uncontested(member, auth_info, request).is_err() {
+        // This member may not have applied the latest permissions.
+        member.linearize().await?;
+        check_uncontested(member, auth_info, request).or_status()?;
+    }
     let long_ranges = footprint::long_ranges(member.store().kv(), request);
     match call.write(span, auth_info, Field::Txn, request, long_ranges).await? {
         Response::Txn(mut response) => {
@@ -465,6 +470,18 @@ pub async fn run_txn(
         }
         _ => Err(status::UNEXPECTED_RESULT),
     }
+}
+
+/// Keeps a Txn out of the log if Balsa would refuse it, but a member of an older Go etcd could execute it.
+fn check_uncontested(
+    member: &Member,
+    auth_info: &AuthInfo,
+    request: &pb::TxnRequest,
+) -> Result<(), ApplyError> {
+    member.store().check(auth_info.identity(), |permission| {
+        let may_be_mixed = member.store().members().cluster_version < Some(store::Version::V3_7);
+        if may_be_mixed { permission.uncontested(request) } else { Ok(()) }
+    })
 }
 
 /// Checks that a write fits into the quota. Otherwise raises the NOSPACE alarm, which blocks the writes of all clients.

@@ -31,12 +31,15 @@ pub struct MemberSource<'a> {
     pub comparison: u64,
     /// The [`replica::Standing::generation`] of the copy.
     pub generation: u64,
+    /// An entry that Go etcd has executed, but a restore would refuse. A new timeline must begin after it.
+    contested: Option<u64>,
 }
 
 impl<'a> MemberSource<'a> {
     pub fn new(backup: &'a Backup, remote: &'a Remote) -> MemberSource<'a> {
         let tail = wal::Tail::new(backup.engine.config().wal_path());
-        MemberSource { engine: &backup.engine, backup, remote, tail, comparison: 0, generation: 0 }
+        let contested = backup.engine.database().last_contested().ok().flatten();
+        MemberSource { engine: &backup.engine, backup, remote, tail, comparison: 0, generation: 0, contested }
     }
     /// Waits for a request to the member, until the backup is canceled.
     pub fn wait<T>(&self, request: impl Future<Output = Result<T, Status>>) -> Result<T, Error> {
@@ -118,6 +121,9 @@ impl Source for MemberSource<'_> {
     }
 
     fn entries(&mut self, first: u64, last: Mark, bytes_max: usize) -> Result<Vec<Entry>, Error> {
+        if self.contested.is_some_and(|index| (first..=last.index).contains(&index)) {
+            return Ok(Vec::new());
+        }
         self.wait(self.engine.wait_synced(last.index))?;
         let entries = self.tail.read(&OsDisk, Index(first), (Index(last.index), Term(last.term)), bytes_max);
         entries.map_err(|error| Error::Failed(format!("{error}; if this recurs, check the disk of the WAL")))

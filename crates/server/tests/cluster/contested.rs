@@ -1,0 +1,94 @@
+//! Transactions that Go etcd 3.5.1 executes, although the user lacks a permission that Balsa requires.
+
+use proto::etcdserverpb as pb;
+use proto::etcdserverpb::request_op::Request as Op;
+
+use crate::harness::cluster::Cluster;
+use crate::harness::grpc::Connection;
+use crate::harness::{balsa, client_runtime, go_etcd_3_5_1};
+
+const BALSA: usize = 2;
+
+/// Starts two members of Go and one of Balsa. The user `app` may write the key `k`, but not read it.
+fn start() -> Cluster {
+    let go = go_etcd_3_5_1();
+    let mut cluster = Cluster::unstarted(&[&go.etcd, &go.etcd, &balsa()], &["--bcrypt-cost=4"]);
+    cluster.members[BALSA].variables.push(("ETCD_EMULATED_VERSION".into(), "3.5".into()));
+    (0..3).for_each(|at| cluster.spawn(at));
+    (0..3).for_each(|at| cluster.wait(at));
+    cluster.move_leader(0);
+    for command in [
+        "user add root:p",
+        "user grant-role root root",
+        "user add app:p",
+        "role add app",
+        "role grant-permission app write k",
+        "user grant-role app app",
+        "auth enable",
+    ] {
+        cluster.ctl(0, &Vec::from_iter(command.split(' ')));
+    }
+    cluster
+}
+
+fn txn(op: Op) -> pb::TxnRequest {
+    pb::TxnRequest { success: vec![pb::RequestOp { request: Some(op) }], ..Default::default() }
+}
+
+fn put(key: &'static str, prev_kv: bool) -> pb::TxnRequest {
+    txn(Op::RequestPut(pb::PutRequest { key: key.into(), value: "v".into(), prev_kv, ..Default::default() }))
+}
+
+/// Sends a txn as `app`, and returns the text of its error.
+fn send(cluster: &Cluster, at: usize, request: &pb::TxnRequest) -> Result<(), String> {
+    client_runtime().block_on(async {
+        let member = Connection::open(cluster.members[at].ports.client).await;
+        let login = pb::AuthenticateRequest { name: "app".into(), password: "p".into() };
+        let login =
+            member.unary::<pb::AuthenticateResponse>("/etcdserverpb.Auth/Authenticate", None, &login).await;
+        let token = login.expect("a token").token;
+        let response = member.unary::<pb::TxnResponse>("/etcdserverpb.KV/Txn", Some(&token), request).await;
+        response.map(drop).map_err(|status| status.text)
+    })
+}
+
+fn keys(cluster: &Cluster, at: usize) -> String {
+    cluster.ctl(at, &["--user=root:p", "get", "--prefix", "", "--keys-only"]).trim().to_owned()
+}
+
+#[test]
+#[ignore = "external: Go etcd"]
+fn txn_that_balsa_refuses_is_not_executed_by_go() {
+    let cluster = start();
+    let denied = Err("etcdserver: permission denied".to_owned());
+    for request in [put("k", true), txn(Op::RequestTxn(put("other", false)))] {
+        assert_eq!(send(&cluster, BALSA, &request), denied);
+    }
+    assert_eq!(send(&cluster, 0, &put("other", false)), denied);
+    // A read that only Go permits changes nothing, so Balsa goes on.
+    let read = txn(Op::RequestRange(pb::RangeRequest { key: "k".into(), ..Default::default() }));
+    assert_eq!(send(&cluster, 0, &txn(Op::RequestTxn(read))), Ok(()));
+    assert_eq!([0, BALSA].map(|at| keys(&cluster, at)), ["", ""]);
+
+    assert_eq!(send(&cluster, BALSA, &txn(Op::RequestTxn(put("k", false)))), Ok(()));
+    assert_eq!([0, BALSA].map(|at| keys(&cluster, at)), ["k", "k"]);
+}
+
+#[test]
+#[ignore = "external: Go etcd"]
+fn balsa_stops_before_a_txn_that_go_executes_and_a_rollback_loses_nothing() {
+    let mut cluster = start();
+    assert_eq!(send(&cluster, 0, &put("k", true)), Ok(()));
+    cluster.wait_log(BALSA, "an older Go etcd permits");
+    assert_eq!(cluster.wait_exit(BALSA), Some(1));
+    cluster.spawn(BALSA);
+    assert_eq!(cluster.wait_exit(BALSA), Some(1));
+
+    for program in [go_etcd_3_5_1().etcd.clone(), balsa()] {
+        cluster.members[BALSA].program = program;
+        cluster.spawn(BALSA);
+        cluster.wait(BALSA);
+        assert_eq!(keys(&cluster, BALSA), "k");
+        cluster.stop(BALSA);
+    }
+}
