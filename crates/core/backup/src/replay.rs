@@ -40,6 +40,8 @@ pub enum Event<'a> {
     Scanning(u64),
     /// A clock has jumped near the requested time.
     ClockJumped,
+    /// The replay has reached a mark with this other revision. Only the first such mark is reported.
+    Diverged(Mark, i64),
     /// This many more bytes, entries or objects are done.
     Advanced(u64),
     /// A base is not usable, and another one is tried.
@@ -58,6 +60,7 @@ pub struct Replay<'a> {
     log: Log,
     link: Link,
     time_ms: u64,
+    has_diverged: bool,
 }
 
 impl Scratch {
@@ -140,7 +143,8 @@ impl<'a> Replay<'a> {
         }
         let (scratch, link, time_ms) = (scratch.clone(), base.after.clone(), base.mark.time_ms);
         let logs = Logs::new(archive, span.timeline, link.number + 1..=span.last_log);
-        let mut replay = Replay { logs, span, scratch, store, log: Log::default(), link, time_ms };
+        let mut replay =
+            Replay { logs, span, scratch, store, log: Log::default(), link, time_ms, has_diverged: false };
         replay.advance(Target::Index(base.mark.index), observer)?;
         Ok(replay)
     }
@@ -181,8 +185,19 @@ impl<'a> Replay<'a> {
             if let Some(events) = self.apply(&wal::codec::entry_from_proto(entry))? {
                 observer(Event::Changed(self.mark(), &events, &self.store));
             }
+            self.compare_with_mark(index, observer);
         }
         Ok(())
+    }
+
+    /// A difference is no error, because the mark may be the one that is wrong.
+    fn compare_with_mark(&mut self, index: u64, observer: &mut dyn FnMut(Event<'_>)) {
+        let Ok(at) = self.log.marks.binary_search_by_key(&index, |mark| mark.index) else { return };
+        let mark = self.log.marks[at];
+        if mark.revision != self.store.revision() && !self.has_diverged {
+            self.has_diverged = true;
+            observer(Event::Diverged(mark, self.store.revision()));
+        }
     }
 
     fn read_next_log(&mut self) -> Result<(), Error> {

@@ -48,12 +48,22 @@ pub struct Contested {
     pub user: String,
 }
 
+/// Returns whether a txn has a matching operation, in any branch and at any depth.
+fn has_op(r: &pb::TxnRequest, is_match: fn(&Op) -> bool) -> bool {
+    let mut ops = r.success.iter().chain(&r.failure).filter_map(|op| op.request.as_ref());
+    ops.any(|op| is_match(op) || matches!(op, Op::RequestTxn(nested) if has_op(nested, is_match)))
+}
+
 fn may_write(r: &pb::TxnRequest) -> bool {
-    r.success.iter().chain(&r.failure).any(|op| match &op.request {
-        Some(Op::RequestPut(_) | Op::RequestDeleteRange(_)) => true,
-        Some(Op::RequestTxn(nested)) => may_write(nested),
-        Some(Op::RequestRange(_)) | None => false,
-    })
+    has_op(r, |op| matches!(op, Op::RequestPut(_) | Op::RequestDeleteRange(_)))
+}
+
+fn is_checked_differently(op: &Op) -> bool {
+    match op {
+        Op::RequestPut(put) => put.prev_kv || put.lease != 0,
+        Op::RequestTxn(_) => true,
+        Op::RequestRange(_) | Op::RequestDeleteRange(_) => false,
+    }
 }
 
 /// Checks the permissions of one user against one state of auth and leases.
@@ -125,6 +135,22 @@ impl<'a> PermissionCheck<'a> {
             Err(denial) if self.contest(r).is_some() => Err(denial),
             _ => Ok(()),
         }
+    }
+
+    /// Returns false if this state proves that a Txn which was applied earlier was not [`Contested`].
+    pub(crate) fn may_have_been_contested(&self, r: &pb::TxnRequest) -> bool {
+        if !may_write(r) || !has_op(r, is_checked_differently) {
+            return false;
+        }
+        // The user may have had other permissions.
+        if self.identity.revision != self.auth.revision {
+            return true;
+        }
+        if self.admin().is_ok() || self.txn_with(TxnChecks::TopLevel, r).is_err() {
+            return false;
+        }
+        // A lease may have had other keys.
+        self.txn(r).is_err() || has_op(r, |op| matches!(op, Op::RequestPut(put) if put.lease != 0))
     }
 
     fn txn_with(&self, checks: TxnChecks, r: &pb::TxnRequest) -> Result<(), ApplyError> {

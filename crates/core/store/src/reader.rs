@@ -16,7 +16,8 @@ use crate::auth::{AuthState, Identity, Session};
 use crate::lease::{Lease, LeaseTable, PAGE_MAX, collect_in_pages};
 use crate::permission::PermissionCheck;
 use crate::quota::Quota;
-use crate::{ApplyError, Member, MemberChange, Members, Options, Version, membership, request};
+use crate::request::{self, Kind, Request};
+use crate::{ApplyError, Member, MemberChange, Members, Options, Version, membership, nested};
 
 /// Number of finished compactions for which details are kept.
 const COMPACTIONS_MAX: usize = 10;
@@ -280,6 +281,21 @@ impl StoreReader {
             return Ok(());
         }
         check(&PermissionCheck::new(&auth, &self.shared.leases, identity))
+    }
+
+    /// Returns whether the data of an applied normal entry may have been a [`crate::permission::Contested`] txn.
+    #[must_use]
+    pub fn may_have_been_contested(&self, data: &Bytes) -> bool {
+        let auth = self.auth();
+        let leases = &self.shared.leases;
+        let judge = |request: Request| {
+            let permission = PermissionCheck::new(&auth, leases, request.identity());
+            matches!(&request.kind, Kind::Txn(txn) if permission.may_have_been_contested(txn))
+        };
+        match Request::decode(data) {
+            Some(request) => judge(request),
+            None => nested::on_large_stack(data.len(), || Request::decode_leniently(data).is_ok_and(judge)),
+        }
     }
 
     /// Checks the permissions for a Range.

@@ -5,11 +5,12 @@ use proto::etcdserverpb::request_op::Request as Op;
 
 use crate::harness::cluster::Cluster;
 use crate::harness::grpc::Connection;
-use crate::harness::{balsa, client_runtime, go_etcd_3_5_1};
+use crate::harness::server::eventually;
+use crate::harness::{balsa, client_runtime, etcdctl, go_etcd_3_5_1, run};
 
 const BALSA: usize = 2;
 
-/// Starts two members of Go and one of Balsa. The user `app` may write the key `k`, but not read it.
+/// Starts two members of Go and one of Balsa.
 fn start() -> Cluster {
     let go = go_etcd_3_5_1();
     let mut cluster = Cluster::unstarted(&[&go.etcd, &go.etcd, &balsa()], &["--bcrypt-cost=4"]);
@@ -17,6 +18,12 @@ fn start() -> Cluster {
     (0..3).for_each(|at| cluster.spawn(at));
     (0..3).for_each(|at| cluster.wait(at));
     cluster.move_leader(0);
+    enable_auth(&cluster);
+    cluster
+}
+
+/// The user `app` may write the key `k`, but not read it.
+fn enable_auth(cluster: &Cluster) {
     for command in [
         "user add root:p",
         "user grant-role root root",
@@ -28,7 +35,6 @@ fn start() -> Cluster {
     ] {
         cluster.ctl(0, &Vec::from_iter(command.split(' ')));
     }
-    cluster
 }
 
 fn txn(op: Op) -> pb::TxnRequest {
@@ -91,4 +97,64 @@ fn balsa_stops_before_a_txn_that_go_executes_and_a_rollback_loses_nothing() {
         assert_eq!(keys(&cluster, BALSA), "k");
         cluster.stop(BALSA);
     }
+}
+
+/// Lets Go etcd refuse one txn and execute `request` on the files of the only member. Then Balsa runs on them without a
+/// backup, and stops.
+fn execute_in_go(cluster: &mut Cluster, request: &pb::TxnRequest) {
+    cluster.stop(0);
+    let flags = std::mem::take(&mut cluster.members[0].flags);
+    cluster.members[0].program.clone_from(&go_etcd_3_5_1().etcd);
+    cluster.restart(0);
+    assert_eq!(send(cluster, 0, &put("other", true)), Err("etcdserver: permission denied".to_owned()));
+    assert_eq!(send(cluster, 0, request), Ok(()));
+    cluster.stop(0);
+
+    cluster.members[0].program = balsa();
+    cluster.restart(0);
+    cluster.stop(0);
+    cluster.members[0].flags = flags;
+}
+
+#[test]
+#[ignore = "external: Go etcd"]
+fn backup_begins_a_new_timeline_only_after_a_txn_that_a_restore_would_refuse() {
+    let etcdutl = ::cluster::reference::etcdutl(etcdctl());
+    let mut cluster = Cluster::unstarted(&[&balsa()], &["--bcrypt-cost=4"]);
+    let url = format!("file://{}/backup", cluster.dir.path().display());
+    let snapshot = format!("{}/exported.db", cluster.dir.path().display());
+    let wait_for_export = |text: &str| {
+        eventually(text, || {
+            let _ = std::fs::remove_file(&snapshot);
+            let printed = run(&etcdutl, &["backup", "export", &url, &snapshot, "--write-out=json"], "");
+            let state: serde_json::Value = serde_json::from_slice(&printed.out).unwrap_or_default();
+            let warning = if printed.err.contains("writes may be missing") { " with a warning" } else { "" };
+            text == format!("revision {} of timeline {}{warning}", state["revision"], state["timeline"])
+        });
+    };
+    cluster.members[0].variables.push(("ETCD_EMULATED_VERSION".into(), "3.5".into()));
+    cluster.members[0].flags.push(format!("--backup-url={url}"));
+    cluster.members[0].flags.extend(["--backup-unencrypted", "--backup-interval=100ms"].map(String::from));
+    cluster.restart(0);
+    enable_auth(&cluster);
+    wait_for_export("revision 1 of timeline 1");
+
+    execute_in_go(&mut cluster, &txn(Op::RequestTxn(put("k", false))));
+    cluster.restart(0);
+    wait_for_export("revision 2 of timeline 1");
+
+    execute_in_go(&mut cluster, &put("k", true));
+    cluster.restart(0);
+    wait_for_export("revision 3 of timeline 2");
+
+    // Without its markers, the member ships such a txn, as release 0.1.2 does.
+    execute_in_go(&mut cluster, &put("k", true));
+    for file in std::fs::read_dir(cluster.members[0].data_dir.join("member")).unwrap() {
+        let file = file.unwrap();
+        if file.file_name().to_string_lossy().starts_with("data.switched.") {
+            std::fs::remove_file(file.path()).unwrap();
+        }
+    }
+    cluster.restart(0);
+    wait_for_export("revision 3 of timeline 2 with a warning");
 }

@@ -73,6 +73,10 @@ pub trait Source {
     fn linearize(&mut self) -> Result<(), Error>;
     /// Returns the result of [`wal::Tail::read`].
     fn entries(&mut self, first: u64, last: Mark, bytes_max: usize) -> Result<Vec<Entry>, Error>;
+    /// Returns whether a restore is sure to give the entries after `index` the results that they had on this member.
+    fn is_replayable_after(&mut self, _index: u64) -> Result<bool, Error> {
+        Ok(true)
+    }
     /// Pins a copy of the database that contains all entries applied so far. Replaces the previous copy.
     fn pin_copy(&mut self) -> Result<(), Error>;
     /// Returns whether the member has tried to compare its data with the others since it pinned the copy. Returns

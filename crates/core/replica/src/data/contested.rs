@@ -9,7 +9,7 @@ use std::io;
 
 use raft::Index;
 use store::permission::{Contested, TxnChecks};
-use store::{Members, Version};
+use store::{Members, Store, Version};
 
 use super::markers::numbers;
 use super::standing::lock;
@@ -19,6 +19,8 @@ use crate::{Cause, Database, Fatal};
 const STOPPED: &str = "data.contested.";
 /// The marker of a refusal, followed by the id of a peer whose release was unknown, and the checks that the txn passes.
 const REFUSED: &str = "data.refused.";
+/// The marker of a switch from Go etcd, followed by the index of the last entry that it has applied.
+const SWITCHED: &str = "data.switched.";
 
 /// What is known about the releases of the peers.
 #[derive(Default)]
@@ -72,6 +74,21 @@ impl Database {
         Ok(numbers(&names, STOPPED).map(|[index]| index).max())
     }
 
+    /// Records a switch from Go etcd. Call it before the first commit, which hides who has written the database.
+    pub(super) fn note_switch(&self, store: &Store) -> io::Result<()> {
+        let has_used_auth = store.reader().auth().revision > 1;
+        if has_used_auth && !store.backend().had_fingerprints() {
+            self.create_marker(&format!("{SWITCHED}{:x}", store.consistent_index()))?;
+        }
+        Ok(())
+    }
+
+    /// Returns the index up to which Go etcd may have executed contested txns on these files, or 0.
+    pub fn last_switch(&self) -> io::Result<u64> {
+        let names = self.disk.list(disk::parent(&self.dir))?;
+        Ok(numbers(&names, SWITCHED).map(|[index]| index).max().unwrap_or(0))
+    }
+
     /// Fails if a peer of the member `own_id` executes the refused txn at `index`.
     #[cold]
     pub(crate) fn admit_refusal(
@@ -89,29 +106,30 @@ impl Database {
         let older = current
             .filter_map(|(_, version)| version.as_deref())
             .find(|version| TxnChecks::of_go_etcd(version) <= txn.passes);
+        let failed = |error: io::Error| Fatal {
+            what: "failed to create a marker",
+            error: format!("{}: {error}; check the disk", disk::parent(&self.dir).display()),
+            cause: Cause::Disk,
+        };
         let stopped = format!("{STOPPED}{:x}", index.0);
         if older.is_some() || self.disk.exists(&self.dir.with_file_name(&stopped)) {
-            self.create_marker(&stopped)?;
+            self.create_marker(&stopped).map_err(failed)?;
             return Err(stop(index, &txn.user, older));
         }
         for peer in members.list.keys().filter(|id| **id != own_id && !known.contains_key(id)) {
-            self.create_marker(&format!("{REFUSED}{peer:x}.{:x}", txn.passes as u64))?;
+            self.create_marker(&format!("{REFUSED}{peer:x}.{:x}", txn.passes as u64)).map_err(failed)?;
             lock(&self.releases).is_unsettled = true;
         }
         Ok(())
     }
 
-    fn create_marker(&self, name: &str) -> Result<(), Fatal> {
+    fn create_marker(&self, name: &str) -> io::Result<()> {
         let path = self.dir.with_file_name(name);
         if self.disk.exists(&path) {
             return Ok(());
         }
-        let created = self.disk.open(&path, disk::Open::create(0o600));
-        created.and_then(|_| self.disk.sync_dir(disk::parent(&path))).map_err(|error| Fatal {
-            what: "failed to create a marker",
-            error: format!("{}: {error}; check the disk", path.display()),
-            cause: Cause::Disk,
-        })
+        self.disk.open(&path, disk::Open::create(0o600))?;
+        self.disk.sync_dir(disk::parent(&path))
     }
 }
 

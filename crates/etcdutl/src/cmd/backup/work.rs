@@ -41,6 +41,14 @@ pub fn progress() -> impl FnMut(Event<'_>) {
                 "Warning: the clock of a member has jumped, so this time is uncertain; check with 'etcdutl backup log'"
             );
         }
+        Event::Diverged(mark, revision) => {
+            bar = None;
+            eprintln!(
+                "Warning: the backup lists revision {} at index {}, but its entries lead to revision {revision}, so writes \
+                 may be missing; if the cluster still runs, save a snapshot",
+                mark.revision, mark.index
+            );
+        }
         Event::Advanced(done) => bar.iter().for_each(|bar| bar.add(done)),
         Event::SkippedBase(error) => {
             bar = None;

@@ -31,15 +31,12 @@ pub struct MemberSource<'a> {
     pub comparison: u64,
     /// The [`replica::Standing::generation`] of the copy.
     pub generation: u64,
-    /// An entry that Go etcd has executed, but a restore would refuse. A new timeline must begin after it.
-    contested: Option<u64>,
 }
 
 impl<'a> MemberSource<'a> {
     pub fn new(backup: &'a Backup, remote: &'a Remote) -> MemberSource<'a> {
         let tail = wal::Tail::new(backup.engine.config().wal_path());
-        let contested = backup.engine.database().last_contested().ok().flatten();
-        MemberSource { engine: &backup.engine, backup, remote, tail, comparison: 0, generation: 0, contested }
+        MemberSource { engine: &backup.engine, backup, remote, tail, comparison: 0, generation: 0 }
     }
     /// Waits for a request to the member, until the backup is canceled.
     pub fn wait<T>(&self, request: impl Future<Output = Result<T, Status>>) -> Result<T, Error> {
@@ -121,12 +118,27 @@ impl Source for MemberSource<'_> {
     }
 
     fn entries(&mut self, first: u64, last: Mark, bytes_max: usize) -> Result<Vec<Entry>, Error> {
-        if self.contested.is_some_and(|index| (first..=last.index).contains(&index)) {
-            return Ok(Vec::new());
-        }
         self.wait(self.engine.wait_synced(last.index))?;
         let entries = self.tail.read(&OsDisk, Index(first), (Index(last.index), Term(last.term)), bytes_max);
         entries.map_err(|error| Error::Failed(format!("{error}; if this recurs, check the disk of the WAL")))
+    }
+
+    /// Before the switch to Balsa, an older Go etcd may have executed a txn that a restore would refuse.
+    fn is_replayable_after(&mut self, mut index: u64) -> Result<bool, Error> {
+        let switch = self.engine.database().last_switch();
+        let switch = switch.map_err(|error| Error::Failed(format!("{error}; check the data directory")))?;
+        let now = self.mark()?;
+        while index < switch.min(now.index) {
+            let entries = self.entries(index + 1, now, OBJECT_BYTES)?;
+            let Some(last) = entries.last() else { return Ok(false) };
+            let mut requests =
+                entries.iter().filter(|entry| entry.index.0 <= switch && !entry.changes_members());
+            if requests.any(|entry| self.engine.store().may_have_been_contested(&entry.data)) {
+                return Ok(false);
+            }
+            index = last.index.0;
+        }
+        Ok(true)
     }
 
     fn pin_copy(&mut self) -> Result<(), Error> {
