@@ -59,7 +59,7 @@ pub fn survivor(view: &View) -> Option<Wait> {
     if has_leader {
         return None;
     }
-    if checks::is_majority(remaining, view.voters().count()) {
+    if view.is_being_founded() || checks::is_majority(remaining, view.voters().count()) {
         return missing_voter(view);
     }
     // Whoever is not heard may have the best copy, or know of later members.

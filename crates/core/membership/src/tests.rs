@@ -30,6 +30,7 @@ fn view(voters: &[u64], listed: &[u64]) -> View {
     View {
         own: 1,
         cluster: 9,
+        began_empty: false,
         term: 2,
         commit: 5000,
         learners_max: 1,
@@ -190,6 +191,23 @@ fn recovery_is_offered_to_the_best_survivor_and_for_one_incident() {
     ];
     assert!(unfit.into_iter().all(|view| matches!(cause(view), Some(Cause::Survivor(_)))));
     assert_eq!(cause(lost(11).with_running(2, |running| running.leader = 7)), None);
+}
+
+#[test]
+fn founder_that_starts_first_offers_no_recovery() {
+    let alone = |listed: &[u64], began_empty: bool| {
+        let view = view(&[1, 2, 3], listed).with_running(1, |running| running.leader = 0);
+        View { began_empty, ..view.wiped(2).wiped(3) }
+    };
+    assert_eq!(rescue::survivor(&alone(&[1, 2, 3], true)), None);
+
+    // In these cases, the empty members cannot start by themselves.
+    let mut has_run = alone(&[1, 2, 3], true);
+    has_run.members.iter_mut().for_each(|member| member.client_urls = urls(9));
+    let (restored, other_list) = (alone(&[1, 2, 3], false), alone(&[1, 2, 3, 4], true));
+    for view in [has_run, restored, other_list] {
+        assert!(matches!(rescue::survivor(&view), Some(Wait { cause: Cause::Survivor(_), .. })));
+    }
 }
 
 #[test]

@@ -13,6 +13,8 @@ pub struct View {
     pub own: u64,
     /// The id of its cluster.
     pub cluster: u64,
+    /// Whether it has founded that cluster without data.
+    pub began_empty: bool,
     /// Its term.
     pub term: u64,
     /// Its commit index before the questions.
@@ -42,6 +44,13 @@ impl View {
             !member.is_learner && self.is_connected(member) && self.entry_of(member).is_some()
         };
         self.members.iter().all(is_in_place) && self.newcomers().next().is_none()
+    }
+
+    /// Returns whether the empty members have yet to found this cluster, which they do by themselves.
+    pub(crate) fn is_being_founded(&self) -> bool {
+        // Members publish their client URLs at their first start.
+        let is_awaited = |member: &Member| member.client_urls.is_empty() && self.entry_of(member).is_some();
+        self.began_empty && self.members.iter().all(is_awaited) && self.newcomers().next().is_none()
     }
 
     pub(crate) fn voters(&self) -> impl Iterator<Item = &Member> {

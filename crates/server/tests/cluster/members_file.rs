@@ -9,6 +9,9 @@ use crate::harness::balsa;
 use crate::harness::cluster::Cluster;
 use crate::harness::server::eventually;
 
+/// Precedes the code of a rescue in a log.
+const OFFER: &str = "'rescue'): ";
+
 fn file(cluster: &Cluster, name: &str) -> PathBuf {
     cluster.dir.path().join(name)
 }
@@ -33,6 +36,9 @@ fn start(listed: usize, has_backup: bool) -> Cluster {
         cluster.spawn(at);
     }
     wait_voters(&cluster, listed);
+    for at in 0..listed {
+        assert!(!cluster.log(at).contains(OFFER), "a new cluster offers a rescue:\n{}", cluster.log(at));
+    }
     cluster.ctl(0, &["put", "key", "value"]);
     cluster
 }
@@ -75,7 +81,7 @@ fn accept_offer(cluster: &Cluster, at: usize) {
     let old = fs::read_to_string(file(cluster, "rescue")).unwrap_or_default();
     let offered = || {
         let log = cluster.log(at);
-        let code = log.rsplit_once("'rescue'): ")?.1.split_once('"')?.0;
+        let code = log.rsplit_once(OFFER)?.1.split_once('"')?.0;
         (code != old).then(|| code.to_owned())
     };
     eventually("a new offer", || offered().is_some());

@@ -127,6 +127,7 @@ impl Members {
         View {
             own: engine.id(),
             cluster: engine.cluster_id(),
+            began_empty: engine.peers().identity().origin.as_deref() == Some(wal::origin::EMPTY),
             term: engine.leadership().soft_state().term.0,
             commit: engine.leadership().commit_index(),
             learners_max: usize::try_from(engine.config().max_learners).unwrap_or(0),

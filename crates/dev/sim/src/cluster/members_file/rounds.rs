@@ -164,6 +164,10 @@ impl World {
         }
     }
 
+    fn began_empty(&self, id: u64) -> bool {
+        self.members[&id].identity.initial_members > 0
+    }
+
     /// Returns a view without answers, if the member on `host` leads.
     fn leader_view(&self, host: u64, list: List) -> Option<View> {
         let process = self.process_on(host)?;
@@ -172,6 +176,7 @@ impl World {
         (raft.soft_state().role == Role::Leader).then(|| View {
             own: process.id(),
             cluster: CLUSTER,
+            began_empty: self.began_empty(process.id()),
             term: raft.soft_state().term.0,
             commit: raft.committed().0,
             learners_max: 1,
@@ -339,7 +344,7 @@ impl World {
             return Some(founding::Answer::Empty(self.new_cluster_id(host)));
         };
         let members = Vec::from_iter(process.store().members().list.values().cloned());
-        let began_empty = self.members[&process.id()].identity.initial_members > 0;
+        let began_empty = self.began_empty(process.id());
         (!members.is_empty()).then_some(founding::Answer::Runs { cluster: CLUSTER, members, began_empty })
     }
 
