@@ -34,6 +34,15 @@ impl DerefMut for Cluster {
     }
 }
 
+impl Drop for Cluster {
+    #[allow(clippy::print_stderr, reason = "the logs of a failed test are deleted with the directory")]
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("{}", self.logs());
+        }
+    }
+}
+
 impl Cluster {
     /// Starts a member for each binary.
     pub fn start(binaries: &[&Path], flags: &[&str]) -> Cluster {
