@@ -174,6 +174,8 @@ fn comparison_skips_a_go_learner() {
     let go = go_etcd();
     let mut cluster = Cluster::start(&[go.etcd.as_path(); 2], &["--strict-reconfig-check=false"]);
     let (learner, _) = add_learner(&mut cluster, &go.etcd);
+    // Go etcd exits if the voter that it asks does not list it yet. A linearizable read waits for that entry.
+    cluster.ctl(1, &["get", "key"]);
     cluster.spawn(learner);
     eventually("the learner is skipped", || {
         let (code, text) = explain(&cluster);
