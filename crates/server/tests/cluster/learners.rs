@@ -105,10 +105,14 @@ fn voter_and_learner(voter: &Path, is_3_5: bool) -> (Cluster, usize, String) {
     (cluster, learner, id)
 }
 
-/// Gives the learner another value with valid checksums. Checks that the tools notice it, and that the voter goes on.
-fn check_differing_learner(cluster: &mut Cluster, learner: usize, id: &str, state: &str) {
-    cluster.stop(learner);
-    assert_eq!(explain(cluster).0, Some(1));
+fn go_voter_and_learner() -> (Cluster, usize, String) {
+    let go = go_etcd();
+    let version = run(&go.etcd, &["--version"], "").out;
+    voter_and_learner(&go.etcd, version.starts_with(b"etcd Version: 3.5."))
+}
+
+/// Gives a stopped learner another value at revision 2, with valid checksums.
+fn falsify(cluster: &Cluster, learner: usize) {
     let path = cluster.members[learner].data_dir.join("member/snap/db");
     let mut db = std::fs::read(&path).expect("the database");
     while let Some(at) = db.windows(8).position(|bytes| bytes == b"precious") {
@@ -116,6 +120,13 @@ fn check_differing_learner(cluster: &mut Cluster, learner: usize, id: &str, stat
     }
     backend::bolt::reseal(&mut db);
     std::fs::write(path, db).expect("a write");
+}
+
+/// Gives the learner another value. Checks that the tools notice it, and that the voter goes on.
+fn check_differing_learner(cluster: &mut Cluster, learner: usize, id: &str, state: &str) {
+    cluster.stop(learner);
+    assert_eq!(explain(cluster).0, Some(1));
+    falsify(cluster, learner);
     start_learner(cluster, learner);
 
     eventually("the learner notices the difference", || details(cluster, learner)["data"]["state"] == state);
@@ -141,9 +152,7 @@ fn differing_learner_is_reported_and_raises_no_alarm() {
 #[test]
 #[ignore = "external: Go etcd"]
 fn learner_compares_itself_with_go_etcd_and_cannot_stop_it() {
-    let go = go_etcd();
-    let version = run(&go.etcd, &["--version"], "").out;
-    let (mut cluster, learner, id) = voter_and_learner(&go.etcd, version.starts_with(b"etcd Version: 3.5."));
+    let (mut cluster, learner, id) = go_voter_and_learner();
     eventually("the learner has compared", || explain(&cluster).1.contains(", up to revision 2\n"));
 
     cluster.ctl(0, &["put", "other", "1"]);
@@ -157,6 +166,28 @@ fn learner_compares_itself_with_go_etcd_and_cannot_stop_it() {
     cluster.stop(0);
     cluster.restart(0);
     cluster.ctl(0, &["put", "after", "2"]);
+}
+
+#[test]
+#[ignore = "external: Go etcd"]
+fn differing_hash_of_a_compacted_store_counts_only_once_it_has_a_key() {
+    let (mut cluster, learner, _) = go_voter_and_learner();
+    // The deleted value stays in the history, and so in the hash.
+    cluster.ctl(0, &["compaction", "--physical", "1"]);
+    cluster.ctl(0, &["del", "fixed"]);
+    eventually("the learner has no key", || matches!(cluster.hash(learner), Some((3, _))));
+    cluster.stop(learner);
+    falsify(&cluster, learner);
+    start_learner(&mut cluster, learner);
+
+    eventually("the learner is undecided", || {
+        let data = details(&cluster, learner)["data"].take();
+        assert_ne!(data["state"], "damaged", "{data}");
+        data["go_comparisons"]["problem"].to_string().contains("a compacted store without keys")
+    });
+
+    cluster.ctl(0, &["put", "other", "1"]);
+    eventually("the difference counts", || details(&cluster, learner)["data"]["state"] == "damaged");
 }
 
 #[test]
