@@ -4,7 +4,8 @@ use std::fs;
 use std::path::Path;
 
 use cluster::eventually;
-use cluster::{Cluster, Setup};
+use cluster::namespace::Namespace;
+use cluster::{Cluster, Setup, process};
 
 use super::backup::{health, prepare, start, timelines, tool, try_tool, url, wait_shipped};
 use super::fixture::{balsa, ctl, run};
@@ -133,6 +134,36 @@ fn disk_below_a_missing_mount_gets_no_backup() {
     wait_logged(&cluster, 0, "backup is not mounted");
     assert!(health(&cluster, 0)["restorable"].is_null());
     assert_eq!(fs::read_dir(dir.join("backup")).unwrap().count(), 0);
+}
+
+#[test]
+#[ignore = "external: user namespaces"]
+fn disk_below_a_share_that_is_unmounted_during_a_step_does_not_replace_it() {
+    let scratch = tempfile::tempdir().unwrap();
+    let dir = scratch.path();
+    // The first step finds the share mounted, and then reads /etc/fstab. A pipe in its place pauses the step there.
+    let namespace = Namespace::unprivileged(
+        "cd \"$1\" && mkdir share backup && mkfifo pipe && mount --bind share backup && mount --bind pipe /etc/fstab",
+        dir,
+    );
+    let shell = |command: &str| {
+        let script = format!("cd \"$0\" && {command}");
+        process::run(namespace.enter("sh").arg("-c").arg(script).arg(dir)).unwrap();
+    };
+    let mut cluster = prepare(dir, Setup::new(&balsa(), 1, dir), &[]);
+    cluster.members[0].wrapper = namespace.wrapper();
+    cluster.start_all().unwrap();
+
+    // The redirection waits until the step has opened the pipe. The step continues when `umount` exits.
+    shell("LIBMOUNT_FSTAB=/dev/null umount --lazy backup /etc/fstab 3> pipe");
+    wait_logged(&cluster, 0, "backup is not mounted");
+    assert!(dir.join("backup/timelines/000001").exists(), "the step has not written below the share");
+    eventually("later steps fail too", || health(&cluster, 0)["failures"].as_u64() >= Some(3));
+    assert!(health(&cluster, 0)["restorable"].is_null());
+
+    shell("mount --bind share backup");
+    wait_shipped(&cluster);
+    assert!(dir.join("share/timelines").exists());
 }
 
 #[test]
