@@ -85,7 +85,7 @@ fn txn_that_balsa_refuses_is_not_executed_by_go() {
 fn balsa_stops_before_a_txn_that_go_executes_and_a_rollback_loses_nothing() {
     let mut cluster = start();
     assert_eq!(send(&cluster, 0, &put("k", true)), Ok(()));
-    cluster.wait_log(BALSA, "an older Go etcd permits");
+    cluster.wait_log(BALSA, "stopped before a transaction");
     assert_eq!(cluster.wait_exit(BALSA), Some(1));
     cluster.spawn(BALSA);
     assert_eq!(cluster.wait_exit(BALSA), Some(1));
@@ -96,6 +96,33 @@ fn balsa_stops_before_a_txn_that_go_executes_and_a_rollback_loses_nothing() {
         cluster.wait(BALSA);
         assert_eq!(keys(&cluster, BALSA), "k");
         cluster.stop(BALSA);
+    }
+}
+
+#[test]
+#[ignore = "external: Go etcd"]
+fn only_member_keeps_a_txn_that_go_has_acknowledged_just_before_it_was_killed() {
+    let go = go_etcd_3_5_1();
+    // With this interval, the txn is only in the log.
+    let mut cluster = Cluster::start(&[&go.etcd], &["--bcrypt-cost=4", "--backend-batch-interval=1h"]);
+    enable_auth(&cluster);
+    assert_eq!(send(&cluster, 0, &put("k", true)), Ok(()));
+    cluster.kill(0);
+
+    cluster.members[0].flags.retain(|flag| !flag.starts_with("--backend-batch-interval"));
+    cluster.members[0].variables.push(("ETCD_EMULATED_VERSION".into(), "3.5".into()));
+    cluster.members[0].program = balsa();
+    for _ in 0..2 {
+        cluster.spawn(0);
+        assert_eq!(cluster.wait_exit(0), Some(1));
+    }
+    assert!(cluster.log(0).contains("Go etcd was killed"));
+
+    for program in [go.etcd.clone(), balsa()] {
+        cluster.members[0].program = program;
+        cluster.restart(0);
+        assert_eq!(keys(&cluster, 0), "k");
+        cluster.stop(0);
     }
 }
 

@@ -19,8 +19,9 @@ use crate::{Cause, Database, Fatal};
 const STOPPED: &str = "data.contested.";
 /// The marker of a refusal, followed by the id of a peer whose release was unknown, and the checks that the txn passes.
 const REFUSED: &str = "data.refused.";
-/// The marker of a switch from Go etcd, followed by the index of the last entry that it has applied.
+/// The marker of a switch from Go etcd, followed by the index of the last entry that it may have applied.
 const SWITCHED: &str = "data.switched.";
+const STOP_MESSAGE: &str = "stopped before a transaction that an older Go etcd permits, but Balsa refuses";
 
 /// What is known about the releases of the peers.
 #[derive(Default)]
@@ -75,10 +76,10 @@ impl Database {
     }
 
     /// Records a switch from Go etcd. Call it before the first commit, which hides who has written the database.
-    pub(super) fn note_switch(&self, store: &Store) -> io::Result<()> {
+    pub(super) fn note_switch(&self, store: &Store, last: Index) -> io::Result<()> {
         let has_used_auth = store.reader().auth().revision > 1;
         if has_used_auth && !store.backend().had_fingerprints() {
-            self.create_marker(&format!("{SWITCHED}{:x}", store.consistent_index()))?;
+            self.create_marker(&format!("{SWITCHED}{:x}", last.0))?;
         }
         Ok(())
     }
@@ -89,7 +90,7 @@ impl Database {
         Ok(numbers(&names, SWITCHED).map(|[index]| index).max().unwrap_or(0))
     }
 
-    /// Fails if a peer of the member `own_id` executes the refused txn at `index`.
+    /// Fails if a peer of the member `own_id` executes the refused txn at `index`, or Go etcd may have acknowledged it.
     #[cold]
     pub(crate) fn admit_refusal(
         &self,
@@ -107,10 +108,14 @@ impl Database {
             .filter_map(|(_, version)| version.as_deref())
             .find(|version| TxnChecks::of_go_etcd(version) <= txn.passes);
         let failed = |error: io::Error| Fatal {
-            what: "failed to create a marker",
+            what: "failed to read or create a marker",
             error: format!("{}: {error}; check the disk", disk::parent(&self.dir).display()),
             cause: Cause::Disk,
         };
+        // No peer can tell which release has left this entry in the log.
+        if members.list.len() == 1 && index.0 <= self.last_switch().map_err(failed)? {
+            return Err(stop_alone(index, &txn.user));
+        }
         let stopped = format!("{STOPPED}{:x}", index.0);
         if older.is_some() || self.disk.exists(&self.dir.with_file_name(&stopped)) {
             self.create_marker(&stopped).map_err(failed)?;
@@ -136,11 +141,22 @@ impl Database {
 fn stop(index: Index, user: &str, go_version: Option<&str>) -> Fatal {
     let release = go_version.unwrap_or("of the oldest member");
     Fatal {
-        what: "stopped before a transaction that an older Go etcd permits, but Balsa refuses",
+        what: STOP_MESSAGE,
         error: format!(
             "entry {index} from the user {user:?} would make the members diverge; nothing is lost. Start the Go etcd \
              {release}, and no newer patch release, on this data directory, or remove this member if it is a learner. \
              Then read docs/switching.md#stricter-permissions"
+        ),
+        cause: Cause::Other,
+    }
+}
+
+fn stop_alone(index: Index, user: &str) -> Fatal {
+    Fatal {
+        what: STOP_MESSAGE,
+        error: format!(
+            "Go etcd was killed, and may have acknowledged entry {index} from the user {user:?}; nothing is lost. Start \
+             the same release of Go etcd on this data directory, stop it with SIGTERM once it is healthy, and switch again"
         ),
         cause: Cause::Other,
     }

@@ -364,7 +364,9 @@ impl DataDir {
         }
 
         // The member may start, so the files may change from here on.
-        self.database.note_switch(&store).map_err(|error| self.database.disk_error(error))?;
+        self.database
+            .note_switch(&store, last.max(applied))
+            .map_err(|error| self.database.disk_error(error))?;
         wal::snap::remove_leftovers(self.database.disk.as_ref(), &self.database.dir)?;
         if let Some(wal::Remains { file, offset, entries, .. }) = &log.wal.remains {
             env.report(StartEvent::RepairedLog { path: file, offset: *offset });
