@@ -64,6 +64,11 @@ impl KvReader {
         self.shared.has_damage.load(Ordering::Acquire)
     }
 
+    /// Like [`KvReader::take_damage`], but keeps the damage known.
+    pub fn peek_damage(&self) -> Option<Error> {
+        self.shared.damage.lock().clone()
+    }
+
     /// Returns the first damage that a read has met since the last call.
     pub fn take_damage(&self) -> Option<Error> {
         self.shared.take_damage()

@@ -78,13 +78,18 @@ async fn notice_divergence(integrity: &Integrity) {
 /// Records damage that a request has met. A comparison then confirms or clears it.
 async fn notice_damage(integrity: &Integrity) {
     let (engine, database) = (&integrity.engine, integrity.engine.database().clone());
-    let met = engine.store().kv().take_damage().filter(|_| !database.standing().is_damaged());
+    let damage = engine.store().kv().peek_damage();
+    let met = damage.as_ref().filter(|_| !database.standing().is_damaged());
     let is_doubted = database.take_doubt();
-    if let Some(error) = &met {
+    if let Some(error) = met {
         log_damage(integrity, &error.to_string());
         // The comparison reports an error.
         let _ = engine.background().run(move || database.mark_unreadable()).await;
         engine.publish_standing();
+    }
+    // Until the standing has the damage, only the store's note keeps writes from running into it.
+    if damage.is_some() {
+        engine.store().kv().take_damage();
     }
     integrity.update_metrics();
     if is_doubted || met.is_some() {
