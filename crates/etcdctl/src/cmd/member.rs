@@ -1,8 +1,6 @@
 //! `etcdctl member`
 mod replace;
 
-use std::time::Duration;
-
 use cli::Format;
 use client::Client;
 use load::health::DataState;
@@ -18,9 +16,6 @@ use crate::failure::{Failure, code};
 use crate::flag::{Kind, flag};
 use crate::help;
 use crate::print::Output;
-
-/// Time for which `promote` tries to ask the learner about its data.
-const DATA_STATE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub static COMMAND: Command = Command {
     usage: "member",
@@ -136,8 +131,15 @@ async fn update(mut call: Call) -> Result<(), Failure> {
 async fn promote(mut call: Call) -> Result<(), Failure> {
     let id = member_id(&call)?;
     let session = call.session().await?;
-    // The leader only checks the log of the learner.
-    let state = tokio::time::timeout(DATA_STATE_TIMEOUT, learner_data_state(&session.client, id)).await;
+    // The leader only checks the log of the learner. A firewall may hide the learner, so silence does not stop the promotion.
+    let state =
+        tokio::time::timeout(session.command_timeout / 2, learner_data_state(&session.client, id)).await;
+    if state.is_err() {
+        eprintln!(
+            "Warning: the learner has not reported the state of its data in time; check it with \
+             `etcdctl endpoint hashkv --cluster --explain`"
+        );
+    }
     if matches!(state, Ok(Some(DataState::Damaged | DataState::Disputed))) {
         let text = "the data of this learner is damaged or differs from that of the voters; run \
                     `etcdctl endpoint hashkv --cluster --explain`";

@@ -78,6 +78,20 @@ fn user_known_by_certificate_promotes_a_learner_through_a_follower() {
     assert_eq!(list.matches(", false").count(), 3, "{list}");
 }
 
+#[test]
+fn promotion_warns_if_the_data_of_the_learner_is_unknown() {
+    let mut cluster = Cluster::start_balsa(1, &[]);
+    let (learner, id) = add_learner(&mut cluster, &balsa());
+    start_learner(&mut cluster, learner);
+    let endpoint = cluster.members[learner].ports.endpoint();
+    eventually("the learner has published its URL", || {
+        cluster.ctl(0, &["member", "list"]).contains(&endpoint)
+    });
+    cluster.signal(learner, "STOP");
+    let printed = cluster.ctl_of(&[0], &["--dial-timeout=60s", "member", "promote", &id]);
+    assert!(printed.err.contains("has not reported the state of its data"), "{printed:?}");
+}
+
 /// Returns the exit code and all output of a comparison.
 fn explain(cluster: &Cluster) -> (Option<i32>, String) {
     let printed = cluster.ctl_of(&[0], &[PATIENT, "endpoint", "hashkv", "--cluster", "--explain"]);
@@ -133,7 +147,7 @@ fn check_differing_learner(cluster: &mut Cluster, learner: usize, id: &str, stat
     let (code, text) = explain(cluster);
     assert!(code == Some(1) && text.contains("\"fixed\" differs in value"), "{text}");
     assert!(!text.contains("equal in"), "{text}");
-    let refused = cluster.ctl_of(&[0], &["member", "promote", id]);
+    let refused = cluster.ctl_of(&[0], &[PATIENT, "member", "promote", id]);
     assert!(refused.err.contains("the data of this learner is damaged or differs"), "{refused:?}");
 
     let checks = || cluster.log(0).matches("finished peer corruption check").count();
