@@ -148,7 +148,7 @@ fn disk_below_a_share_that_is_unmounted_during_a_step_does_not_replace_it() {
     );
     let shell = |command: &str| {
         let script = format!("cd \"$0\" && {command}");
-        process::run(namespace.enter("sh").arg("-c").arg(script).arg(dir)).unwrap();
+        process::run(namespace.enter("timeout").args(["120", "sh", "-c", &script]).arg(dir)).unwrap();
     };
     let mut cluster = prepare(dir, Setup::new(&balsa(), 1, dir), &[]);
     cluster.members[0].wrapper = namespace.wrapper();
