@@ -6,7 +6,7 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::process;
+use crate::{external, process};
 
 /// An election timeout that a busy machine does not reach. The request timeout and the limits for sick members grow
 /// with it, and the shortest lease lasts 8 s.
@@ -23,9 +23,10 @@ static ALONE: Mutex<()> = Mutex::new(());
 /// this. Cargo runs one test program at a time, and `.config/nextest.toml` gives each of these tests all threads.
 ///
 /// # Panics
-/// The test is in another program.
+/// The test is in another program, or an ordinary run does not ignore it.
 pub fn alone() -> MutexGuard<'static, ()> {
     assert_eq!(process::test_program(), Some(TIMED_PROGRAM), "move this test to crates/server/tests/timed");
+    assert!(external::is_selected(), "mark this test with #[ignore = \"slow: runs alone\"]");
     ALONE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

@@ -90,6 +90,7 @@ fn failover_takes_seconds_and_not_longer_than_in_go_etcd() {
 const EVIDENCE: &str = "the leader refuses connections";
 
 #[test]
+#[ignore = "slow: runs alone"]
 fn followers_notice_a_killed_leader_and_no_write_is_lost() {
     let _alone = cluster::timers::alone();
     let mut cluster = Cluster::start_balsa(3, &[]);
@@ -107,6 +108,7 @@ fn followers_notice_a_killed_leader_and_no_write_is_lost() {
 }
 
 #[test]
+#[ignore = "slow: runs alone"]
 fn election_waits_for_the_timeout_if_the_leader_is_paused_or_the_flag_is_off() {
     let _alone = cluster::timers::alone();
     for (signal, flag) in [("STOP", "--fast-failover=true"), ("KILL", "--fast-failover=false")] {
@@ -120,6 +122,7 @@ fn election_waits_for_the_timeout_if_the_leader_is_paused_or_the_flag_is_off() {
 }
 
 #[test]
+#[ignore = "slow: runs alone"]
 fn writes_forwarded_to_a_silent_leader_succeed_exactly_once() {
     let _alone = cluster::timers::alone();
     let cluster = Cluster::start_with_links(3, &[]);
@@ -138,6 +141,7 @@ fn writes_forwarded_to_a_silent_leader_succeed_exactly_once() {
 }
 
 #[test]
+#[ignore = "slow: runs alone"]
 fn watcher_that_requires_a_leader_waits_for_an_early_election() {
     let _alone = cluster::timers::alone();
     let mut cluster = Cluster::start_balsa(3, &[]);
@@ -167,6 +171,7 @@ fn watcher_that_requires_a_leader_waits_for_an_early_election() {
 }
 
 #[test]
+#[ignore = "slow: runs alone"]
 fn arbiter_hands_the_leadership_back_and_completes_a_quorum() {
     let _alone = cluster::timers::alone();
     let mut cluster = Cluster::unstarted(&[balsa().as_path(); 3], &[]);

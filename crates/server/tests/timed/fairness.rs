@@ -13,6 +13,7 @@ fn metric(port: u16, name: &str) -> u64 {
 }
 
 #[tokio::test]
+#[ignore = "slow: runs alone"]
 async fn flood_over_many_connections_is_refused_and_overtaken_by_another_prefix() {
     let _alone = cluster::timers::alone();
     const FLOOD: u64 = 40;
@@ -50,6 +51,7 @@ async fn flood_over_many_connections_is_refused_and_overtaken_by_another_prefix(
 }
 
 #[tokio::test]
+#[ignore = "slow: runs alone"]
 async fn writes_whose_clients_give_up_during_a_stall_stay_within_their_quota() {
     let _alone = cluster::timers::alone();
     let cluster = Cluster::start_balsa(2, &["--election-timeout=3000", "--prefix-quota=/a/=1MB"]);

@@ -69,6 +69,7 @@ fn single_member_with_a_stalled_disk_shows_the_hanging_sync() {
 }
 
 #[test]
+#[ignore = "slow: runs alone"]
 fn member_without_a_link_to_the_leader_is_alive_but_not_ready() {
     let _alone = cluster::timers::alone();
     // Without a handover, the leader stays where it is.

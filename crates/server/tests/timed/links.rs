@@ -8,6 +8,7 @@ use crate::harness::cluster::Cluster;
 use crate::harness::server::eventually;
 
 #[test]
+#[ignore = "slow: runs alone"]
 fn others_replace_a_leader_whose_links_are_full_of_long_proposals() {
     let _alone = cluster::timers::alone();
     let cluster = Cluster::start_with_links(3, &[]);
@@ -22,6 +23,7 @@ fn others_replace_a_leader_whose_links_are_full_of_long_proposals() {
 }
 
 #[test]
+#[ignore = "slow: runs alone"]
 fn proposal_stays_in_a_doubted_stream_if_a_proxy_drops_new_connections() {
     let _alone = cluster::timers::alone();
     let cluster = Cluster::start_with_links(3, &["--raft-read-timeout=60s"]);

@@ -7,6 +7,7 @@ use crate::harness::server::eventually;
 use crate::harness::{http_get, run};
 
 #[test]
+#[ignore = "slow: runs alone"]
 fn paused_leader_reports_late_heartbeats() {
     let _alone = cluster::timers::alone();
     let cluster = Cluster::start_balsa(2, &[]);
@@ -37,6 +38,7 @@ fn member_without_a_quorum_reports_unanswered_reads() {
 }
 
 #[test]
+#[ignore = "slow: runs alone"]
 fn follower_loses_no_write_in_a_stream_that_the_leader_has_closed_during_its_pause() {
     let _alone = cluster::timers::alone();
     let cluster = Cluster::start_balsa(3, &[]);

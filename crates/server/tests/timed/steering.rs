@@ -66,6 +66,7 @@ async fn watch_like_go(port: u16, watch: &pb::WatchRequest) -> h2::RecvStream {
 }
 
 #[tokio::test]
+#[ignore = "slow: runs alone"]
 async fn clients_leave_a_member_that_is_cut_from_the_leader_and_come_back() {
     let _alone = cluster::timers::alone();
     let cluster = Cluster::start_with_links(3, &FLAGS);
@@ -134,6 +135,7 @@ async fn clients_leave_a_member_that_is_cut_from_the_leader_and_come_back() {
 }
 
 #[tokio::test]
+#[ignore = "slow: runs alone"]
 async fn isolated_member_admits_calls_that_come_back() {
     let _alone = cluster::timers::alone();
     let cluster = Cluster::start_with_links(3, &FLAGS);
@@ -157,6 +159,7 @@ async fn isolated_member_admits_calls_that_come_back() {
 }
 
 #[tokio::test]
+#[ignore = "slow: runs alone"]
 async fn go_client_keeps_its_connection_while_the_quorum_stays_lost() {
     let _alone = cluster::timers::alone();
     let mut cluster = Cluster::start_balsa(3, &FLAGS);
