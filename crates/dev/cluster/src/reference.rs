@@ -102,7 +102,7 @@ pub struct Reference {
 /// The server cannot be built.
 #[must_use]
 pub fn balsa(tool: &Path) -> PathBuf {
-    std::env::var_os("BALSA_ETCD").map_or_else(|| sibling_binary(tool, "etcd", "balsa-server"), PathBuf::from)
+    std::env::var_os("BALSA_ETCD").map_or_else(|| sibling_binary(tool, "etcd"), PathBuf::from)
 }
 
 /// Returns the path of Balsa's client in the directory of `program`. It is built if it is missing.
@@ -111,25 +111,24 @@ pub fn balsa(tool: &Path) -> PathBuf {
 /// The client cannot be built.
 #[must_use]
 pub fn etcdctl(program: &Path) -> PathBuf {
-    sibling_binary(program, "etcdctl", "balsa-etcdctl")
+    sibling_binary(program, "etcdctl")
 }
 
 /// Like [`etcdctl`], for `etcdutl`.
 #[must_use]
 pub fn etcdutl(program: &Path) -> PathBuf {
-    sibling_binary(program, "etcdutl", "balsa-etcdutl")
+    sibling_binary(program, "etcdutl")
 }
 
-/// Returns the path of the binary `name` next to `other`, and builds `package` if the binary is missing. An existing
+/// Returns the path of the binary `name` next to `other`, and builds it if it is missing. An existing
 /// binary is not rebuilt, so it may be stale.
-fn sibling_binary(other: &Path, name: &str, package: &str) -> PathBuf {
+fn sibling_binary(other: &Path, name: &str) -> PathBuf {
     let program = other.with_file_name(name);
     if !program.exists() {
         let is_release = other.parent().is_some_and(|dir| dir.ends_with("release"));
         let profile = if is_release { "release" } else { "dev" };
-        let built =
-            Command::new(env!("CARGO")).args(["build", "--package", package, "--profile", profile]).status();
-        assert!(built.is_ok_and(|status| status.success()) && program.exists(), "cannot build {package}");
+        let built = Command::new(env!("CARGO")).args(["build", "--bin", name, "--profile", profile]).status();
+        assert!(built.is_ok_and(|status| status.success()) && program.exists(), "cannot build {name}");
     }
     program
 }

@@ -1,6 +1,8 @@
 //! `cargo xtask tidy`: checks project rules that the compiler and clippy do not cover. Also run as a test.
+mod features;
 mod manual;
 mod paths;
+mod test_programs;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -181,6 +183,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
             "proto",
         ],
     ),
+    ("features", &[]),
     ("history", &[]),
     ("search", &["node", "raft"]),
     (
@@ -349,11 +352,12 @@ const LICENCES: &[&str] = &[
 /// Checks the source tree. The error lists all findings, one per line.
 pub fn run() -> Result<(), Box<dyn std::error::Error>> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..").canonicalize()?;
-    let metadata = metadata(&root)?;
+    let metadata = serde_json::from_str(&cargo(&root, &["metadata", "--format-version=1"])?)?;
     let mut found = Vec::new();
     dependencies(&metadata, &mut found);
     licences(&metadata, &mut found);
-    test_programs(&metadata, &mut found);
+    features::check(&root, &mut found)?;
+    test_programs::check(&metadata, &mut found)?;
     manual::check_length(&root, &mut found)?;
     let mut files = Vec::new();
     sources(&root.join("crates"), &mut files)?;
@@ -362,7 +366,7 @@ pub fn run() -> Result<(), Box<dyn std::error::Error>> {
         let text = std::fs::read_to_string(&file)?;
         let name = file.strip_prefix(&root)?.display().to_string();
         let code = source(&name, &text, &mut found);
-        test_module(&root, &name, &text, &mut found);
+        test_programs::check_module(&root, &name, &text, &mut found);
         if let Some((krate, path)) =
             name.strip_prefix("crates/member/").and_then(|rest| rest.split_once("/src/"))
         {
@@ -378,13 +382,14 @@ pub fn run() -> Result<(), Box<dyn std::error::Error>> {
     Err(format!("{} findings\n{}", found.len(), found.join("\n")).into())
 }
 
-fn metadata(root: &Path) -> Result<serde_json::Value, Box<dyn std::error::Error>> {
+/// Returns the output of a cargo command.
+fn cargo(root: &Path, arguments: &[&str]) -> Result<String, Box<dyn std::error::Error>> {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let output = Command::new(cargo).args(["metadata", "--format-version=1"]).current_dir(root).output()?;
+    let output = Command::new(cargo).args(arguments).current_dir(root).output()?;
     if !output.status.success() {
         return Err(String::from_utf8_lossy(&output.stderr).into());
     }
-    Ok(serde_json::from_slice(&output.stdout)?)
+    Ok(String::from_utf8(output.stdout)?)
 }
 
 /// Checks the dependencies between crates. Dev-dependencies are not restricted.
@@ -407,33 +412,6 @@ fn dependencies(metadata: &serde_json::Value, found: &mut Vec<String>) {
                 found.push(format!("{krate}: dependency on {target} is not allowed"));
             }
         }
-    }
-}
-
-/// Checks that each crate links at most one program of integration tests, besides that of `cluster::timers`.
-fn test_programs(metadata: &serde_json::Value, found: &mut Vec<String>) {
-    let own =
-        metadata["packages"].as_array().into_iter().flatten().filter(|package| package["source"].is_null());
-    for package in own {
-        let targets = package["targets"].as_array().into_iter().flatten();
-        if targets.filter(|target| target["kind"][0] == "test" && target["name"] != "timed").count() > 1 {
-            found.push(format!("{}: make the test programs modules of tests/main.rs", package["name"]));
-        }
-    }
-}
-
-/// Checks that a file with tests is part of `tests/main.rs`, if its crate has that. Cargo would ignore it in silence.
-fn test_module(root: &Path, name: &str, text: &str, found: &mut Vec<String>) {
-    let Some((krate, path)) = name.split_once("/tests/") else { return };
-    let (program, path) = match path.strip_prefix("timed/") {
-        Some(path) => ("tests/timed/main.rs", path),
-        None => ("tests/main.rs", path),
-    };
-    let Ok(main) = std::fs::read_to_string(root.join(krate).join(program)) else { return };
-    let module = path.split(['/', '.']).next().unwrap_or_default();
-    let has_tests = text.contains("#[test]") || text.contains("#[tokio::test");
-    if has_tests && module != "main" && !main.contains(&format!("mod {module};")) {
-        found.push(format!("{name}: add `mod {module};` to {program}, or these tests do not run"));
     }
 }
 
