@@ -1,4 +1,6 @@
-//! Answers HTTP requests on the ports for clients and metrics while the member starts: alive, not ready, and why.
+//! Answers the probes on the ports for clients and metrics while the member starts: alive, not ready, and why.
+//!
+//! Other requests get no answer, as in Go etcd. Clients then try their next endpoint, whereas some exit after an error.
 
 use std::future::ready;
 use std::io;
@@ -10,7 +12,7 @@ use grpc::connections::Limits;
 use grpc::http1::HttpHandler;
 use grpc::interim::Interim;
 use grpc::listener::Listener;
-use grpc::page::{text_response, typed_response};
+use grpc::page::text_response;
 use grpc::response_body::{Body, StreamResponse};
 use grpc::security::Security;
 use grpc::server::{Intake, Server, Service, StreamHandler};
@@ -91,8 +93,13 @@ impl Drop for Probes {
 
 fn service(reason: &Arc<Mutex<String>>, security: Security) -> Service {
     let shared = reason.clone();
-    let http1: HttpHandler = Arc::new(move |request, _| {
-        let mut response = respond(request.uri().path(), &shared.lock());
+    let http1: HttpHandler = Arc::new(move |request, connection| {
+        let Some(mut response) = respond(request.uri().path(), &shared.lock()) else {
+            let connection = connection.clone();
+            return Box::pin(
+                async move { connection.take_over(|socket| Box::pin(async { drop(socket) })).await },
+            );
+        };
         // The next request may reach the real server.
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         Box::pin(ready(response))
@@ -100,25 +107,24 @@ fn service(reason: &Arc<Mutex<String>>, security: Security) -> Service {
     let shared = reason.clone();
     let http2: StreamHandler = Arc::new(move |head, _, _| {
         let uri = http::Uri::try_from(head.path.as_ref()).unwrap_or_default();
-        let response = respond(uri.path(), &shared.lock());
+        let Some(response) = respond(uri.path(), &shared.lock()) else {
+            return Box::pin(ready(StreamResponse::Refused { dismisses: false }));
+        };
         let response = response.map(|body| if head.method == Method::HEAD { Body::Empty } else { body });
         Box::pin(ready(StreamResponse::Http(Box::new(response))))
     });
     Service { http1, http2: Some(http2), http2_requires_tls: true, security }
 }
 
-fn respond(path: &str, reason: &str) -> Response<Body> {
+/// Returns the response to a probe, or `None` for another path.
+fn respond(path: &str, reason: &str) -> Option<Response<Body>> {
     let unavailable = StatusCode::SERVICE_UNAVAILABLE;
-    match path {
-        "/livez" => text_response(StatusCode::OK, "ok\n"),
-        "/health" => {
-            text_response(unavailable, format!("{}\n", json!({"health": "false", "reason": reason})))
-        }
-        // The gateway's form of the gRPC code Unavailable. Clients of etcd 3.5 read `error`.
-        _ if path.starts_with("/v3") => {
-            let error = json!({"error": reason, "code": 14, "message": reason});
-            typed_response(unavailable, "application/json", error.to_string())
-        }
-        _ => text_response(unavailable, format!("not ready: {reason}\n")),
-    }
+    // A probe may name a single check, as in `/readyz/non_learner`.
+    let (status, text) = match path.split('/').nth(1)? {
+        "livez" => (StatusCode::OK, "ok".to_owned()),
+        "readyz" => (unavailable, format!("not ready: {reason}")),
+        "health" => (unavailable, json!({"health": "false", "reason": reason}).to_string()),
+        _ => return None,
+    };
+    Some(text_response(status, text + "\n"))
 }
