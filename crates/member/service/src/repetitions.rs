@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::hash::{BuildHasher, Hash, RandomState};
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 /// Time for which a refused call is remembered.
@@ -19,81 +19,62 @@ pub struct Repetitions {
     hasher: RandomState,
     /// Oldest first.
     calls: Mutex<VecDeque<RefusedCall>>,
-    /// Ordered by their last refusal.
-    series: Mutex<VecDeque<Series>>,
-}
-
-/// The refusals of a call that has come back after each of them.
-struct Series {
-    hash: u64,
-    first_arrival: Instant,
-    last_refusal: Instant,
 }
 
 struct RefusedCall {
     hash: u64,
     since: Instant,
     attempts: u8,
+    first_arrival: Instant,
 }
 
 impl Repetitions {
     pub fn new() -> Repetitions {
-        Repetitions {
-            start: Instant::now(),
-            hasher: RandomState::new(),
-            calls: Mutex::default(),
-            series: Mutex::default(),
-        }
+        Repetitions { start: Instant::now(), hasher: RandomState::new(), calls: Mutex::default() }
     }
 
     /// Counts an attempt, and returns whether it is among the first `refusals_max` of its call. A call that cannot be
     /// remembered is not refused.
     pub fn refuses(&self, call: impl Hash, deadline: Option<Instant>, refusals_max: u8) -> bool {
-        let step = deadline.map(|at| at.duration_since(self.start).as_millis() / DEADLINE_STEP_MS);
-        let hash = self.hasher.hash_one((call, step));
-        let mut calls = self.calls.lock();
-        let expired = calls.partition_point(|call| call.since.elapsed() >= MEMORY_TIME);
-        calls.drain(..expired);
+        let hash = self.hash(call, deadline);
+        let mut calls = self.recent_calls();
         if let Some(at) = calls.iter().rposition(|call| call.hash == hash) {
             calls[at].attempts += 1;
             // The next equal call may be a new one, whose client has other endpoints.
             return calls[at].attempts <= refusals_max || calls.remove(at).is_none();
         }
         let has_room = calls.len() < CALLS_MAX;
-        calls.extend(has_room.then(|| RefusedCall { hash, since: Instant::now(), attempts: 1 }));
+        let now = Instant::now();
+        calls.extend(has_room.then_some(RefusedCall { hash, since: now, attempts: 1, first_arrival: now }));
         has_room
     }
 
-    /// Records the refusal of an attempt, unless its call has been coming back for `time_max`, and must end. An attempt
-    /// whose `arrival` is more than `pause_max` after the last refusal belongs to a new call.
-    pub fn is_overdue(
-        &self,
-        call: impl Hash,
-        arrival: Instant,
-        pause_max: Duration,
-        time_max: Duration,
-    ) -> bool {
-        let hash = self.hasher.hash_one(call);
-        let mut all = self.series.lock();
-        let now = Instant::now();
-        let expired = all.partition_point(|series| series.last_refusal + time_max < now);
-        all.drain(..expired);
+    /// Returns the number by which the attempts of a call are recognized.
+    pub fn hash(&self, call: impl Hash, deadline: Option<Instant>) -> u64 {
+        let step = deadline.map(|at| at.duration_since(self.start).as_millis() / DEADLINE_STEP_MS);
+        self.hasher.hash_one((call, step))
+    }
 
-        let mut first_arrival = arrival;
-        if let Some(at) = all.iter().rposition(|series| series.hash == hash) {
-            if arrival <= all[at].last_refusal + pause_max {
-                first_arrival = all[at].first_arrival;
-            }
-            if now >= first_arrival + time_max {
-                // The series stays until its pause is over, so that equal concurrent calls end too.
-                return true;
-            }
-            all.remove(at);
+    /// Remembers when a refused call has begun, for its next attempt.
+    pub fn remember(&self, hash: u64, first_arrival: Instant) {
+        let mut calls = self.recent_calls();
+        if calls.len() < CALLS_MAX {
+            calls.push_back(RefusedCall { hash, since: Instant::now(), attempts: 1, first_arrival });
         }
-        if all.len() < CALLS_MAX {
-            all.push_back(Series { hash, first_arrival, last_refusal: now });
-        }
-        false
+    }
+
+    /// Forgets a remembered call, and returns when it has begun. After more than `pause_max`, an attempt is a new call.
+    pub fn take(&self, hash: u64, pause_max: Duration) -> Option<Instant> {
+        let mut calls = self.recent_calls();
+        let at = calls.iter().rposition(|call| call.hash == hash)?;
+        calls.remove(at).filter(|call| call.since.elapsed() <= pause_max).map(|call| call.first_arrival)
+    }
+
+    fn recent_calls(&self) -> MutexGuard<'_, VecDeque<RefusedCall>> {
+        let mut calls = self.calls.lock();
+        let expired = calls.partition_point(|call| call.since.elapsed() >= MEMORY_TIME);
+        calls.drain(..expired);
+        calls
     }
 }
 
@@ -101,24 +82,18 @@ impl Repetitions {
 mod tests {
     use super::*;
 
-    /// Returns the number of the first attempt that is overdue. Each waits at the member, and then at the client.
-    async fn first_overdue(wait_ms: u64, pause_ms: u64) -> Option<u32> {
-        let repetitions = Repetitions::new();
-        for attempt in 1..200 {
-            let arrival = Instant::now();
-            tokio::time::advance(Duration::from_millis(wait_ms)).await;
-            if repetitions.is_overdue("call", arrival, Duration::from_millis(400), Duration::from_secs(7)) {
-                return Some(attempt);
-            }
-            tokio::time::advance(Duration::from_millis(pause_ms)).await;
-        }
-        None
-    }
-
     #[tokio::test(start_paused = true)]
-    async fn only_a_call_that_keeps_coming_back_at_once_becomes_overdue() {
-        assert_eq!(first_overdue(50, 0).await, Some(140));
-        assert_eq!(first_overdue(2000, 100).await, Some(4));
-        assert_eq!(first_overdue(50, 500).await, None);
+    async fn only_the_next_attempt_continues_a_call_and_only_if_it_comes_at_once() {
+        let repetitions = Repetitions::new();
+        let pause_max = Duration::from_millis(400);
+        for (pause_ms, continues) in [(0, true), (200, true), (500, false)] {
+            let start = Instant::now();
+            let [call, later_call] = [1, 2].map(|n| repetitions.hash("call", Some(start + n * MEMORY_TIME)));
+            repetitions.remember(call, start);
+            tokio::time::advance(Duration::from_millis(pause_ms)).await;
+            assert_eq!(repetitions.take(later_call, pause_max), None);
+            assert_eq!(repetitions.take(call, pause_max), continues.then_some(start));
+            assert_eq!(repetitions.take(call, pause_max), None);
+        }
     }
 }

@@ -38,6 +38,8 @@ impl CallResult {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Transport {
     Grpc,
+    /// gRPC with the headers of etcd's Go client.
+    GrpcOfGo,
     /// The JSON gateway, and gRPC for the methods without a route.
     Gateway,
 }
@@ -55,10 +57,24 @@ impl Connection {
     }
 
     pub async fn open_with(port: u16, transport: Transport) -> Connection {
-        let socket = tokio::net::TcpStream::connect(("127.0.0.1", port)).await.expect("connect");
-        let (sender, connection) = h2::client::handshake(socket).await.expect("handshake");
+        Connection::try_open(port, transport).await.expect("a connection")
+    }
+
+    pub async fn try_open(port: u16, transport: Transport) -> Option<Connection> {
+        let socket = tokio::net::TcpStream::connect(("127.0.0.1", port)).await.ok()?;
+        let (sender, connection) = h2::client::handshake(socket).await.ok()?;
         tokio::spawn(connection);
-        Connection { sender, port, transport }
+        Some(Connection { sender, port, transport })
+    }
+
+    /// Returns the first response of a call, or its result. Returns `None` if the connection or the stream is closed.
+    pub async fn first(
+        &self,
+        path: &str,
+        token: Option<&str>,
+        message: &[u8],
+    ) -> Option<Result<Bytes, CallStatus>> {
+        self.send(path, token, message).await.ok()?.receive().await.ok()
     }
 
     /// Calls a method with a single request.
@@ -107,6 +123,9 @@ impl Connection {
             Request::post(url).header("content-type", "application/grpc").header("te", "trailers");
         if let Some(token) = token {
             request = request.header("token", token);
+        }
+        if self.transport == Transport::GrpcOfGo {
+            request = request.header("user-agent", "grpc-go/1.82.1").header("client-api-version", "3.7");
         }
         let mut framed = BytesMut::with_capacity(5 + message.len());
         framed.put_u8(0);

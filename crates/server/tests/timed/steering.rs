@@ -181,3 +181,30 @@ async fn go_client_keeps_its_connection_while_the_quorum_stays_lost() {
         tokio::time::sleep(Duration::from_millis(600)).await;
     }
 }
+
+#[tokio::test]
+#[ignore = "slow: runs alone"]
+async fn each_renewal_that_keeps_coming_back_waits_for_a_leader() {
+    let _alone = cluster::timers::alone();
+    let mut cluster = Cluster::start_balsa(3, &FLAGS);
+    [1, 2].into_iter().for_each(|at| cluster.kill(at));
+    let connection = Connection::open_with(cluster.members[0].ports.client, Transport::GrpcOfGo).await;
+    let renew = async |id| {
+        let request = pb::LeaseKeepAliveRequest { id };
+        let result = connection.unary::<()>("/etcdserverpb.Lease/LeaseKeepAlive", None, &request).await;
+        result.expect_err("no quorum").text
+    };
+    let is_refusal = |text: &str| text.ends_with("send it to another endpoint");
+    eventually_async("a refusal", async || is_refusal(&renew(1).await)).await;
+
+    // Like Milvus, which calls again after a failure. A slow machine can only make the calls longer.
+    for _ in 0..2 {
+        let start = Instant::now();
+        let mut error = renew(2).await;
+        while is_refusal(&error) && start.elapsed() < WAIT_MAX {
+            error = renew(2).await;
+        }
+        assert_eq!(error, "etcdserver: no leader");
+        assert!(start.elapsed() >= Duration::from_secs(5), "the call has not waited for the request timeout");
+    }
+}

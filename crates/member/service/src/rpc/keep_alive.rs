@@ -110,7 +110,6 @@ fn take_arrived(first: Received, messages: &mut Messages, cx: &mut Context<'_>) 
 
 /// Renews the leases up to the first request that ends the stream.
 async fn renew_all(call: Call, requests: Vec<Received>) -> Renewed {
-    let arrival = Instant::now();
     let has_request = matches!(requests.first(), Some(Ok(Some(_))));
     let confirmation = if has_request { call.member.ask_quorum().await } else { Ok(None) };
 
@@ -121,7 +120,7 @@ async fn renew_all(call: Call, requests: Vec<Received>) -> Renewed {
     };
     let (mut leases, _spans): (Vec<KeepAlive>, Vec<Span>) = permitted.into_iter().unzip();
 
-    let renewal = steer::Renewal { lease: leases.first().map(|lease| lease.id), arrival };
+    let renewal = steer::Renewal::begin(&call, leases.first().map(|lease| lease.id));
     let header = call.member.header();
     let result = tokio::select! {
         biased;

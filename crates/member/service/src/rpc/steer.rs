@@ -45,8 +45,6 @@ const REPEATED_BYTES_MAX: usize = 128 << 10;
 /// Go's client repeats a single renewal at once and without limit, perhaps at other sick members first. It reopens its
 /// stream of periodic renewals only after 500 ms.
 const RENEWAL_PAUSE_MAX: Duration = Duration::from_millis(400);
-/// Like [`RENEWAL_PAUSE_MAX`], if the lease is not known, so that different renewals look alike.
-const UNREAD_RENEWAL_PAUSE_MAX: Duration = Duration::from_millis(50);
 
 fn library_of(head: &Head, uses_gateway: bool) -> Library {
     let agent = head.fields.get(http::header::USER_AGENT).and_then(|agent| agent.to_str().ok());
@@ -157,14 +155,7 @@ pub async fn wait_started(
         }
         _ => (time_left.unwrap_or(Duration::MAX), status::DEADLINE),
     };
-    let is_endless = deadline.is_none() && path_of(head) == Method::LeaseKeepAlive.info().path;
-    match tokio::time::timeout(time, member.leadership().wait_started()).await {
-        Ok(()) => Ok(()),
-        Err(_) if is_endless && is_unread_renewal_overdue(member, client, time + RENEWAL_PAUSE_MAX) => {
-            Err(status::TIMEOUT)
-        }
-        Err(_) => Err(status),
-    }
+    tokio::time::timeout(time, member.leadership().wait_started()).await.map_err(|_| status)
 }
 
 /// Reconsiders a call that fails its conditions. A client tries its other endpoints before it hears of a missing leader.
@@ -193,10 +184,6 @@ pub fn not_admitted(
         (Action::Refuse, _) if member.store().alarms().is_active(pb::AlarmType::Corrupt) => {
             Err(status::CORRUPT)
         }
-        (Action::Refuse, Asked::LeaderlessStream { is_watch: false }) if library == Library::Go => {
-            let is_overdue = is_unread_renewal_overdue(member, client, UNREAD_RENEWAL_PAUSE_MAX);
-            Err(if is_overdue { status::TIMEOUT } else { status::WRONG_DATA })
-        }
         (Action::Refuse, _) => Err(status::WRONG_DATA),
         (Action::Move, Asked::Leaderless)
             if may_have_other_endpoint(member, head, (library, client.remote), deadline, &[]) =>
@@ -210,11 +197,6 @@ pub fn not_admitted(
         }
         _ => Err(status::NO_LEADER),
     }
-}
-
-/// Returns whether renewals of a client have been coming back for too long.
-fn is_unread_renewal_overdue(member: &Member, client: &Client, pause_max: Duration) -> bool {
-    member.repetitions.is_overdue(client.remote.ip(), Instant::now(), pause_max, member.request_timeout())
 }
 
 fn kind_of(head: &Head) -> Option<Kind> {
@@ -336,9 +318,20 @@ pub fn watch_moves(call: &Call, stream: WatchSender) -> Option<watch::Receiver<b
 /// An attempt to renew leases.
 #[derive(Clone, Copy)]
 pub struct Renewal {
-    /// The first of the leases, by which a repetition is recognized.
-    pub lease: Option<i64>,
-    pub arrival: Instant,
+    /// Identifies the call by its client, its first lease and its deadline.
+    hash: u64,
+    first_arrival: Instant,
+}
+
+impl Renewal {
+    /// Begins the attempt of a request that has just arrived.
+    pub fn begin(call: &Call, first_lease: Option<i64>) -> Renewal {
+        let repetitions = &call.member.repetitions;
+        let hash = repetitions.hash((call.remote.ip(), first_lease), call.deadline);
+        let earlier =
+            call.member.leadership().sickness().and_then(|_| repetitions.take(hash, RENEWAL_PAUSE_MAX));
+        Renewal { hash, first_arrival: earlier.unwrap_or_else(Instant::now) }
+    }
 }
 
 /// Waits until a renewal should go to another member. It needs only the link to the leader.
@@ -362,7 +355,7 @@ pub async fn renewal_moves(call: &Call, renewal: Renewal) -> Status {
 }
 
 /// Returns the error that moves a renewal, if the link to the leader is down and the client can move. A renewal that
-/// keeps coming back gets the error of Go etcd, after the same time. Go's client passes that on to its caller.
+/// keeps coming back gets the error of Go etcd, after the same time. The next call has all that time again.
 pub fn refuse_renewal(call: &Call, renewal: Renewal) -> Option<Status> {
     let member = &call.member;
     let sickness = member.leadership().sickness()?;
@@ -372,10 +365,10 @@ pub fn refuse_renewal(call: &Call, renewal: Renewal) -> Option<Status> {
         return None;
     }
 
-    let key = (call.remote.ip(), renewal.lease);
-    if member.repetitions.is_overdue(key, renewal.arrival, RENEWAL_PAUSE_MAX, member.request_timeout()) {
+    if renewal.first_arrival.elapsed() >= member.request_timeout() {
         return Some(if member.leadership().has_leader() { status::TIMEOUT } else { status::NO_LEADER });
     }
+    member.repetitions.remember(renewal.hash, renewal.first_arrival);
     Some(referral(member, sickness, library, asked))
 }
 
