@@ -13,9 +13,9 @@ use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::{Notify, Semaphore, SemaphorePermit};
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 
 /// A socket, encrypted or not.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
@@ -55,26 +55,18 @@ pub async fn send<B: Payload>(
     connection.sender.send_request(request).await
 }
 
-/// A new connection counts as being opened until its first response, but at most this long after its handshake.
-const FIRST_RESPONSE_TIME: Duration = Duration::from_millis(100);
-
 /// Idle connections, by the name of their server.
 #[derive(Debug)]
 pub struct Pool<B> {
     idle: Mutex<Vec<(String, Instant, Connection<B>)>>,
     idle_max: usize,
     idle_timeout: Duration,
-    /// Permits for connections that are being opened.
-    openings: Semaphore,
-    /// Requests wait here, in order, for a permit or a connection.
+    /// Least time between two new connections.
+    opening_interval: Duration,
+    next_opening: Mutex<Instant>,
+    /// Requests wait here, in order, for an idle connection or the next opening.
     line: tokio::sync::Mutex<()>,
     freed: Notify,
-}
-
-/// The way in which a request gets its connection.
-enum Turn<'a, B> {
-    Reuse(Connection<B>),
-    Open(SemaphorePermit<'a>),
 }
 
 impl<B: Payload> Pool<B> {
@@ -84,16 +76,17 @@ impl<B: Payload> Pool<B> {
             idle: Mutex::default(),
             idle_max,
             idle_timeout,
-            openings: Semaphore::new(Semaphore::MAX_PERMITS),
+            opening_interval: Duration::ZERO,
+            next_opening: Mutex::new(Instant::now()),
             line: tokio::sync::Mutex::default(),
             freed: Notify::new(),
         }
     }
 
-    /// Limits the connections that are opened at a time. Further requests take those that become free meanwhile.
+    /// Limits the connections that are opened in a second. Further requests take those that become free meanwhile.
     #[must_use]
-    pub fn with_openings_max(self, openings_max: usize) -> Self {
-        Pool { openings: Semaphore::new(openings_max), ..self }
+    pub fn with_openings_per_second(self, openings: u32) -> Self {
+        Pool { opening_interval: Duration::from_secs(1) / openings, ..self }
     }
 
     /// Sends a request over an idle connection. Awaits `dial` if there is none, or if the idle ones were closed before
@@ -104,40 +97,45 @@ impl<B: Payload> Pool<B> {
         mut request: Request<B>,
         dial: impl Future<Output = Result<Box<dyn Stream>, E>>,
     ) -> Result<(Response<Incoming>, Connection<B>), E> {
-        let opening = loop {
-            let mut connection = match self.wait_for_turn(server).await {
-                Turn::Reuse(connection) => connection,
-                Turn::Open(opening) => break opening,
-            };
+        while let Some(mut connection) = self.wait_for_turn(server).await {
             match connection.sender.try_send_request(request).await {
                 Ok(response) => return Ok((response, connection)),
                 Err(mut failed) => request = failed.take_message().ok_or_else(|| failed.into_error())?,
             }
-        };
-
-        let stream = dial.await?;
-        let mut connection = Connection::open(stream).await?;
-        let mut response = std::pin::pin!(connection.sender.send_request(request));
-        if let Ok(response) = timeout(FIRST_RESPONSE_TIME, &mut response).await {
-            return Ok((response?, connection));
         }
-        drop(opening);
-        Ok((response.await?, connection))
+
+        let stream = dial.await.inspect_err(|_| {
+            // The waiting requests must learn of the failure quickly, because their server may have another address.
+            *self.next_opening.lock() = Instant::now();
+            self.freed.notify_one();
+        })?;
+        let mut connection = Connection::open(stream).await?;
+        Ok((connection.sender.send_request(request).await?, connection))
     }
 
-    async fn wait_for_turn(&self, server: &str) -> Turn<'_, B> {
+    /// Returns an idle connection, or `None` as soon as the caller may open one.
+    async fn wait_for_turn(&self, server: &str) -> Option<Connection<B>> {
         // Event loops share a pool, so they only depend on each other if they must wait anyway.
-        let must_wait = self.openings.available_permits() == 0;
+        let must_wait = *self.next_opening.lock() > Instant::now();
         let _first_in_line = if must_wait { Some(self.line.lock().await) } else { None };
         loop {
             if let Some(connection) = self.take(server) {
-                return Turn::Reuse(connection);
+                return Some(connection);
             }
-            tokio::select! {
-                Ok(opening) = self.openings.acquire() => return Turn::Open(opening),
-                () = self.freed.notified() => {}
-            }
+            let Err(next_opening) = self.claim_opening() else { return None };
+            let _ = timeout_at(next_opening, self.freed.notified()).await;
         }
+    }
+
+    /// Counts a new connection, or returns the time from which one is permitted.
+    fn claim_opening(&self) -> Result<(), Instant> {
+        let mut next = self.next_opening.lock();
+        let now = Instant::now();
+        if now < *next {
+            return Err(*next);
+        }
+        *next = now + self.opening_interval;
+        Ok(())
     }
 
     /// Keeps a connection whose response has been read.

@@ -65,8 +65,9 @@ pub struct Host(pub Option<IpAddr>);
 
 /// Limit on idle connections to one URL. A leader of Go etcd needs one for each concurrent renewal of a lease.
 const IDLE_MAX: usize = 1024;
-/// Limit on the concurrent handshakes of a burst of requests. Each costs the other member milliseconds of CPU.
-const BURST_OPENINGS_MAX: usize = 4;
+/// Limit on the handshakes of a burst of requests. Each costs the other member milliseconds of CPU. A concurrency limit
+/// would open too few connections on a link with a high latency.
+const BURST_OPENINGS_PER_SECOND: u32 = 200;
 /// A firewall may have forgotten a connection that was idle for longer.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -131,10 +132,10 @@ impl Dialer {
         })
     }
 
-    /// Returns a dialer for requests that come by the thousand. It has connections of its own, and opens few at a time.
+    /// Returns a dialer for requests that come by the thousand. It has connections of its own, and opens them gradually.
     #[must_use]
     pub fn for_bursts(&self) -> Dialer {
-        let pool = Pool::new(IDLE_MAX, IDLE_TIMEOUT).with_openings_max(BURST_OPENINGS_MAX);
+        let pool = Pool::new(IDLE_MAX, IDLE_TIMEOUT).with_openings_per_second(BURST_OPENINGS_PER_SECOND);
         Dialer { idle: Arc::new(pool), ..self.clone() }
     }
 
@@ -458,5 +459,34 @@ pub(super) mod tests {
         }
         requests.join_all().await;
         assert!(dialer.idle.open_count() < 150, "{} connections", dialer.idle.open_count());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_handshakes_do_not_lower_the_rate_of_new_connections() {
+        let dialer = Dialer::new(&Config::default()).unwrap().for_bursts();
+        let dialed = std::cell::Cell::new(0);
+        let requests = (0..500).map(|_| {
+            let dial = async {
+                dialed.set(dialed.get() + 1);
+                std::future::pending::<Result<_, Error>>().await
+            };
+            dialer.idle.send("leader", Request::new(Body::Empty), dial)
+        });
+        let _ =
+            tokio::time::timeout(Duration::from_millis(998), futures_util::future::join_all(requests)).await;
+        assert_eq!(dialed.get(), 200);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn burst_to_a_closed_port_fails_without_waiting() {
+        let dialer = Dialer::new(&Config::default()).unwrap().for_bursts();
+        let start = tokio::time::Instant::now();
+        let refuse = async || {
+            tokio::task::yield_now().await;
+            Err(Error::Timeout)
+        };
+        let requests = (0..500).map(|_| dialer.idle.send("leader", Request::new(Body::Empty), refuse()));
+        futures_util::future::join_all(requests).await;
+        assert_eq!(start.elapsed(), Duration::ZERO);
     }
 }
