@@ -115,8 +115,9 @@ impl Watchers {
                     got.push(Change { revision: event.mod_revision, key: event.key.clone(), kv: new_kv });
                 }
                 let last = got.last().map_or(0, |change| change.revision);
+                // A client may resume after the revision of the header.
                 let expected: Vec<&Change> =
-                    watcher.expected_changes(ledger).take_while(|c| c.revision <= last).collect();
+                    watcher.expected_changes(ledger).take_while(|c| c.revision <= output.revision).collect();
                 if !got.iter().eq(expected.iter().copied()) {
                     let next = watcher.next;
                     return Err(format!(

@@ -275,7 +275,14 @@ impl WatchHub {
             }
             watcher.is_idle = false;
             let (id, stream, fragment) = (watcher.id, watcher.stream, watcher.options.fragment);
-            self.push(stream, id, current, Kind::Events { events, fragment });
+            // Some clients resume after the revision of the header. Only the last part has the current one, as in Go etcd.
+            let is_last_part = last >= current || has_missed_nothing(watcher, last + 1, &step.view);
+            self.push(
+                stream,
+                id,
+                if is_last_part { current } else { last },
+                Kind::Events { events, fragment },
+            );
         }
         #[cfg(feature = "mutations")]
         let last = last + i64::from(self.skips_at_catch_up);
@@ -291,7 +298,7 @@ impl WatchHub {
 
     /// Sets the next revision that a lagging watcher needs. The watcher becomes synced if it has read everything up to
     /// the store's current revision and to the hub's. The hub's revision alone is not sufficient: the header of the
-    /// watcher's last response contains the store's current revision, which may be newer.
+    /// watcher's `created` response has the store's current revision, which may be newer.
     fn advance(&mut self, serial: Serial, next: i64, current: i64) {
         let Some(watcher) = self.watchers.get_mut(&serial) else { return };
         let Some(stream) = self.streams.get_mut(&watcher.stream) else { return };

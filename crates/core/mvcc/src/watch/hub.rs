@@ -2,9 +2,9 @@
 //! owner passes in events, runs catch-up steps between them, and drains the outboxes.
 //!
 //! Guarantees: a watcher receives all events that match it from its start revision on, in order, without gaps or
-//! duplicates, and the events of one revision in one response. The header revisions of a watcher never decrease, except
-//! that a cancellation because of a compaction has revision 0. A progress notification comes after all events up to its
-//! revision.
+//! duplicates, and the events of one revision in one response. A response with events and a progress notification cover all
+//! events up to their revision, so a client may resume after it. These revisions never decrease, but those of a replay
+//! can be below that of `created`.
 //!
 //! [`WatchHub::revision`] is the newest revision distributed. For a *synced* watcher, all matching events up to that
 //! revision are in the outbox of its stream; for a *lagging* one, all below its `next`. A synced watcher starts to lag

@@ -807,6 +807,10 @@ impl WatcherModel {
                 assert!(events.last().unwrap().mod_revision <= output.revision);
                 events.iter().for_each(|event| self.check_prev(event, model));
                 self.events.extend(events.iter().cloned());
+                self.check_complete(output.revision, model);
+                // A replay begins below the header of `created`.
+                self.header = self.header.max(output.revision);
+                return;
             }
             Kind::Compacted { compact_revision } => return self.compacted = Some(compact_revision),
             Kind::Progress => self.check_progress(output.revision, model),
@@ -818,12 +822,17 @@ impl WatcherModel {
 
     fn check_progress(&self, revision: i64, model: &Model) {
         assert!(revision >= self.header);
+        self.check_complete(revision, model);
+    }
+
+    /// Checks that a client may resume after `revision`.
+    fn check_complete(&self, revision: i64, model: &Model) {
         if self.compacted.is_none() {
             let expected = self.expected(model).into_iter().filter(|change| change.0 <= revision);
             assert_eq!(
                 self.received(),
                 expected.collect::<Vec<_>>(),
-                "progress notification before an event"
+                "a header covers an event that is still to come"
             );
         }
     }

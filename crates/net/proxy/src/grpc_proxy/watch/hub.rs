@@ -437,7 +437,8 @@ impl Hub {
             receivers += 1;
         }
         feed.next = feed.next.max(events.last_revision().saturating_add(1));
-        feed.is_live |= events.last_revision() >= header.revision;
+        // In a replay, the header of this response may be as old as its events.
+        feed.is_live |= events.last_revision() >= self.header.revision;
         paused.into_iter().for_each(|(stream, watch_id)| self.detach(stream, watch_id));
         self.retire(feed_id);
         receivers
