@@ -94,10 +94,13 @@ async fn common_name_of_a_certificate_does_not_log_in() {
         let token = [("Authorization", token.as_str())];
 
         for path in ["/v3/kv/range", "/v3beta/kv/range"] {
-            for headers in [&[][..], &token] {
+            for headers in std::iter::once(&[][..]).chain(gateway.is_go.then_some(&token[..])) {
                 let exchange = root.send("POST", path, headers, RANGE.as_bytes()).await;
                 assert_text(exchange, 400, "CommonName of client sending a request against gateway").await;
             }
+        }
+        if !gateway.is_go {
+            assert_only_the_password_logs_in(&root).await;
         }
         assert_eq!(status_of_get(&root, "/version", &[]).await, 200);
         // Other spellings of the path must not get past the check.
@@ -110,5 +113,30 @@ async fn common_name_of_a_certificate_does_not_log_in() {
             .await;
         let mut exchange = unnamed.send("POST", "/v3/kv/range", &token, RANGE.as_bytes()).await;
         assert_eq!(exchange.head().await.status, 200);
+    }
+}
+
+/// `endpoint` has a certificate for the name `root`.
+async fn assert_only_the_password_logs_in(endpoint: &Endpoint) {
+    let log_in = async |user: &str| {
+        let login =
+            call(endpoint, "/v3/auth/authenticate", json!({"name": user, "password": "secret"})).await;
+        login["token"].as_str().expect("a token").to_owned()
+    };
+    let status = async |path: &str, header: &str, token: &str, body: &str| {
+        endpoint.send("POST", path, &[(header, token)], body.as_bytes()).await.head().await.status
+    };
+    let root = log_in("root").await;
+    assert_eq!(
+        status("/v3/auth/user/add", "Authorization", &root, r#"{"name":"app","password":"secret"}"#).await,
+        200
+    );
+
+    let (root, app) = (log_in("root").await, log_in("app").await);
+    for header in ["Authorization", "Grpc-Metadata-Token"] {
+        for (token, expected) in [(&root[..], 200), (&app, 403), ("wrong", 401)] {
+            assert_eq!(status("/v3/kv/range", header, token, RANGE).await, expected, "{header}: {token}");
+        }
+        assert_ne!(status("/v3/kv/range", header, "", RANGE).await, 200);
     }
 }

@@ -1,5 +1,5 @@
 //! What a page of another web site may do with the browser of a visitor: the allowed hosts, CORS, and client
-//! certificates. The rules are those of Go etcd.
+//! certificates. The rules are those of Go etcd, except that a common name does not block a login by password.
 
 use grpc::listener::Client;
 use grpc::response_body::Body;
@@ -21,7 +21,8 @@ pub fn refusal(member: &Member, headers: &HeaderMap, path: &str, client: &Client
     let has_common_name = client.certificate.as_ref().is_some_and(|cert| !cert.common_name.is_empty());
     let expects_login =
         has_common_name && config.client_tls.client_cert_auth && member.store().is_auth_enabled();
-    (expects_login && config.enable_grpc_gateway && path.starts_with(gateway::PREFIX)).then(|| {
+    let is_call = config.enable_grpc_gateway && path.starts_with(gateway::PREFIX);
+    (expects_login && is_call && !gateway::has_credentials(headers, path)).then(|| {
         let text = "CommonName of client sending a request against gateway will be ignored and not used as expected\n";
         text_response(StatusCode::BAD_REQUEST, text)
     })

@@ -144,6 +144,11 @@ pub fn requires_leader(headers: &HeaderMap) -> bool {
     headers.get("hasleader").is_some_and(|v| v.as_bytes() == b"true")
 }
 
+/// Returns the token in the metadata of a call.
+pub fn token_in(headers: &HeaderMap) -> Option<&str> {
+    ["token", "authorization"].iter().find_map(|key| headers.get(*key))?.to_str().ok()
+}
+
 fn metadata<'a>(headers: &'a HeaderMap, key: &str) -> Result<Option<&'a str>, Status> {
     match headers.get(key) {
         None => Ok(None),
@@ -171,8 +176,7 @@ impl Call {
 
     /// Returns the token in the metadata.
     pub fn token(&self) -> Option<&str> {
-        let token = ["token", "authorization"].iter().find_map(|key| self.head.fields.get(*key));
-        token.and_then(|token| token.to_str().ok())
+        token_in(&self.head.fields)
     }
 
     /// Returns the user. If authentication is enabled, requires one.

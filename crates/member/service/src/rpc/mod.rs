@@ -54,6 +54,7 @@ use crate::member::Member;
 use crate::trace::{Span, TracedMethod};
 use crate::traffic::{Caller, Meter};
 use fields::Part;
+pub use intercept::token_in;
 pub use maintenance::quota;
 pub use proto::methods::PATHS;
 

@@ -45,6 +45,13 @@ const HEAD_DELAY_MAX: Duration = Duration::from_secs(1);
 /// Time for which an endless stream goes on after its client has closed the sending side, for the first messages.
 const HALF_CLOSED_STREAM_TIME: Duration = Duration::from_millis(250);
 
+/// Returns whether a request is a login or has a token. The call itself checks them.
+pub fn has_credentials(headers: &HeaderMap, path: &str) -> bool {
+    Method::of_route(path) == Some(Method::Authenticate)
+        || rpc::token_in(&metadata::of(headers, None)).is_some()
+        || websocket::is_requested(headers) && websocket::token(headers).is_some()
+}
+
 /// Handles a request whose `path` begins with [`PREFIX`]. `upgrade` is set if the connection can change its protocol.
 pub async fn serve(
     member: &Arc<Member>,

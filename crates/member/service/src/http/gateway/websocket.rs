@@ -42,6 +42,9 @@ const BAD_HANDSHAKE: Status = Status::from_static(
     "a WebSocket needs GET, Sec-WebSocket-Key and Sec-WebSocket-Version: 13",
 );
 
+/// The subprotocol that announces a token as the next one.
+const BEARER: &str = "Bearer";
+
 /// What a request needs to change the protocol of its connection.
 pub struct Upgrade {
     /// Yields the socket after the response.
@@ -59,6 +62,16 @@ pub fn is_requested(headers: &HeaderMap) -> bool {
 fn items(headers: &HeaderMap, name: HeaderName, separator: char) -> impl Iterator<Item = &str> {
     let values = headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok());
     values.flat_map(move |value| value.split(separator)).map(str::trim)
+}
+
+/// Returns the token from the cookie, or else from the subprotocol. As in Go, other headers are ignored, because a browser
+/// cannot set them.
+pub fn token(headers: &HeaderMap) -> Option<HeaderValue> {
+    let mut protocols = items(headers, header::SEC_WEBSOCKET_PROTOCOL, ',');
+    let is_bearer = protocols.next() == Some(BEARER);
+    let cookie = items(headers, header::COOKIE, ';').find_map(|cookie| cookie.strip_prefix("token="));
+    let token = cookie.map(|token| token.trim_matches('"')).or(protocols.next().filter(|_| is_bearer));
+    HeaderValue::from_str(token?).ok()
 }
 
 /// Returns the response to the handshake. The call runs after it.
@@ -80,16 +93,10 @@ pub fn accept(member: &Arc<Member>, method: Method, head: &Parts, upgrade: Upgra
     fields.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
     fields.insert(header::SEC_WEBSOCKET_ACCEPT, proof);
 
-    // A browser cannot set other headers. As in Go, those are ignored, and the cookie has priority.
-    let mut protocols = items(headers, header::SEC_WEBSOCKET_PROTOCOL, ',');
-    let is_bearer = protocols.next() == Some("Bearer");
-    if is_bearer {
-        fields.insert(header::SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static("Bearer"));
+    if items(headers, header::SEC_WEBSOCKET_PROTOCOL, ',').next() == Some(BEARER) {
+        fields.insert(header::SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(BEARER));
     }
-    let cookie = items(headers, header::COOKIE, ';').find_map(|cookie| cookie.strip_prefix("token="));
-    let token = cookie.map(|token| token.trim_matches('"')).or(protocols.next().filter(|_| is_bearer));
-    let token = token.and_then(|token| HeaderValue::from_str(token).ok());
-    let headers = token.map(|token| (header::AUTHORIZATION, token)).into_iter().collect();
+    let headers = token(headers).map(|token| (header::AUTHORIZATION, token)).into_iter().collect();
     upgrade.connection.clone().continue_with(run(member.clone(), method, headers, upgrade));
     response
 }
