@@ -6,12 +6,13 @@ use futures_util::future::select_all;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
+use tonic::Status;
 use tonic::transport::{Channel, Endpoint as TonicEndpoint};
 
 use crate::dial::{DialError, Dialer, TlsSettings, TonicConnector};
 use crate::endpoint::{Endpoint, Security};
 use crate::fault::Fault;
-use crate::socket::CheckedSocket;
+use crate::socket::{CheckedSocket, ProtocolCheck};
 use crate::{ConnectionCallback, ConnectionEvent, Error, Options};
 
 /// Delay before an endpoint is dialled again. Doubles with each failure, up to [`PAUSE_MAX`].
@@ -29,6 +30,8 @@ const FAULT_PAUSE: Duration = Duration::from_secs(3);
 const SICK_TIME: Duration = Duration::from_secs(5);
 /// Minimum age of a connection to a member that was known to be sick, before the other endpoints are tried again.
 const SICK_STAY_TIME: Duration = Duration::from_secs(1);
+/// Time in which the transport can still deliver the results of a closed connection.
+const LAST_RESULTS_TIME: Duration = Duration::from_secs(1);
 /// Metadata that asks a member without a quorum to refuse a call instead of letting it wait.
 pub(crate) const HAS_ALTERNATIVE: &str = "balsa-has-alternative";
 /// The flow-control windows are large so that snapshots and long ranges do not wait for window updates.
@@ -48,6 +51,8 @@ pub(crate) struct Http2Settings {
 #[derive(Clone)]
 pub(crate) struct Connection {
     pub channel: Channel,
+    /// Closes with the socket.
+    socket: watch::Receiver<ProtocolCheck>,
     pub address: String,
     /// Index of the endpoint.
     pub endpoint: usize,
@@ -61,6 +66,26 @@ impl Connection {
     /// Returns whether a call that the member refuses would be sent to another endpoint.
     pub fn has_alternative(&self) -> bool {
         self.leave_from.is_some_and(|from| from <= Instant::now())
+    }
+
+    /// Waits for the result of a request on this connection, or for the end of the connection.
+    ///
+    /// hyper never answers a request that one thread queues while another thread ends the connection. If hyper does have a
+    /// result, that takes precedence, because it tells whether the request was sent.
+    pub async fn unless_closed<T>(
+        &self,
+        request: impl Future<Output = Result<T, Status>>,
+    ) -> Result<T, Status> {
+        let closed = async {
+            let mut socket = self.socket.clone();
+            while socket.changed().await.is_ok() {}
+            sleep(LAST_RESULTS_TIME).await;
+        };
+        tokio::select! {
+            biased;
+            result = request => result,
+            () = closed => Err(Status::unavailable("error reading from server: the connection is closed")),
+        }
     }
 }
 
@@ -139,7 +164,7 @@ impl Balancer {
         match self.dialers[0].open().await {
             Ok((socket, _)) => Ok(socket),
             Err(DialError::Fault(fault)) => Err(Error::Tls(fault.text)),
-            Err(DialError::Temporary(text)) => Err(tonic::Status::unavailable(text).into()),
+            Err(DialError::Temporary(text)) => Err(Status::unavailable(text).into()),
         }
     }
 
@@ -199,7 +224,7 @@ impl Balancer {
             if !self.state.lock().has_recent_fault(endpoint) {
                 self.report(endpoint, &ConnectionEvent::Connecting);
                 match self.dial(endpoint).await {
-                    Ok(channel) => return Ok(self.set_current(channel, endpoint)),
+                    Ok((channel, socket)) => return Ok(self.set_current(channel, socket, endpoint)),
                     Err(DialError::Temporary(reason)) => self.add_failure(endpoint, reason),
                     Err(DialError::Fault(fault)) => self.add_fault(endpoint, fault),
                 }
@@ -258,7 +283,12 @@ impl Balancer {
         self.state.lock().connection.clone()
     }
 
-    fn set_current(&self, channel: Channel, endpoint: usize) -> Connection {
+    fn set_current(
+        &self,
+        channel: Channel,
+        socket: watch::Receiver<ProtocolCheck>,
+        endpoint: usize,
+    ) -> Connection {
         self.report(endpoint, &ConnectionEvent::Connected);
         let mut state = self.state.lock();
         state.serial += 1;
@@ -268,14 +298,14 @@ impl Balancer {
         let address = self.dialers[endpoint].endpoint.address.clone();
         let stay = if state.sick_since(endpoint).is_some() { SICK_STAY_TIME } else { Duration::ZERO };
         let leave_from = (self.dialers.len() > 1).then(|| Instant::now() + stay);
-        let connection = Connection { channel, address, endpoint, serial: state.serial, leave_from };
+        let connection = Connection { channel, socket, address, endpoint, serial: state.serial, leave_from };
         state.connection = Some(connection.clone());
         connection
     }
 
     /// Connects, and waits for the first bytes of the server. No request is sent before, because passwords, tokens and
     /// values must not be sent unencrypted to a port that expects TLS.
-    async fn dial(&self, endpoint: usize) -> Result<Channel, DialError> {
+    async fn dial(&self, endpoint: usize) -> Result<(Channel, watch::Receiver<ProtocolCheck>), DialError> {
         let dialer = &self.dialers[endpoint];
         let (socket, mut check) = dialer.open().await?;
         let temporary = |error: tonic::transport::Error| DialError::Temporary(error.to_string());
@@ -296,7 +326,7 @@ impl Balancer {
         let unanswered =
             |reason: &str| DialError::Temporary(format!("error reading server preface: {reason}"));
         match result {
-            Some(Ok(())) => channel.map_err(temporary),
+            Some(Ok(())) => Ok((channel.map_err(temporary)?, check)),
             Some(Err(reason)) => {
                 Err(dialer.diagnose(&reason).await.map_or_else(|| unanswered(&reason), DialError::Fault))
             }
@@ -379,5 +409,26 @@ mod tests {
         let reason = balancer.last_failure().unwrap();
         let refused = "connect: connection refused";
         assert_eq!(reason, format!("transport: Error while dialing: dial tcp {closed}: {refused}"));
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn request_that_the_transport_has_lost_ends_with_its_connection() {
+        use tokio::io::AsyncWriteExt;
+
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let balancer = balancer(&listener.local_addr().unwrap().to_string());
+        let (connection, socket) = tokio::join!(balancer.connection(), async {
+            let (mut socket, _) = listener.accept().await.unwrap();
+            let empty_settings = [0, 0, 0, 4, 0, 0, 0, 0, 0];
+            socket.write_all(&empty_settings).await.unwrap();
+            socket
+        });
+        let connection = connection.unwrap();
+        let mut lost = std::pin::pin!(connection.unless_closed::<()>(std::future::pending()));
+        assert!(timeout(LAST_RESULTS_TIME * 3 / 2, &mut lost).await.is_err(), "the connection is still open");
+
+        drop(socket);
+        let result = timeout(Duration::from_secs(120), lost).await.expect("the end of the request");
+        assert_eq!(result.unwrap_err().code(), tonic::Code::Unavailable);
     }
 }

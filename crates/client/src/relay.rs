@@ -252,7 +252,8 @@ async fn send(
     let mut channel = connection.channel.clone();
     let failed = |error: tonic::transport::Error| Status::from_error(Box::new(error));
     poll_fn(|cx| channel.poll_ready(cx)).await.map_err(failed)?;
-    let (head, body) = channel.call(request).await.map_err(failed)?.into_parts();
+    let response = async { channel.call(request).await.map_err(failed) };
+    let (head, body) = connection.unless_closed(response).await?.into_parts();
     match Status::from_header_map(&head.headers) {
         Some(status) => Err(status),
         None if head.status.is_success() => Ok(body),

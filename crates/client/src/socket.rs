@@ -18,21 +18,24 @@ pub(crate) type ProtocolCheck = Option<Result<(), String>>;
 /// Error of the check if the server responds with HTTP/1.
 pub(crate) const HTTP_1: &str = "HTTP/1 response";
 
-/// A socket or TLS session that checks the first bytes it receives, and reports the result once.
+/// A socket or TLS session that checks the first bytes it receives, and reports the result once. The channel
+/// of that result closes with the socket.
 pub(crate) struct CheckedSocket {
     socket: Box<dyn Socket>,
-    check: Option<watch::Sender<ProtocolCheck>>,
+    check: watch::Sender<ProtocolCheck>,
+    is_checked: bool,
 }
 
 impl CheckedSocket {
     pub fn new(socket: Box<dyn Socket>) -> (CheckedSocket, watch::Receiver<ProtocolCheck>) {
         let (sender, receiver) = watch::channel(None);
-        (CheckedSocket { socket, check: Some(sender) }, receiver)
+        (CheckedSocket { socket, check: sender, is_checked: false }, receiver)
     }
 
     fn report(&mut self, check: Result<(), String>) {
-        if let Some(sender) = self.check.take() {
-            sender.send_replace(Some(check));
+        if !self.is_checked {
+            self.is_checked = true;
+            self.check.send_replace(Some(check));
         }
     }
 
@@ -58,7 +61,7 @@ impl AsyncRead for CheckedSocket {
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         let result = ready!(Pin::new(&mut self.socket).poll_read(cx, buffer));
-        if self.check.is_some() {
+        if !self.is_checked {
             self.report(match (&result, buffer.filled().get(before)) {
                 (Err(error), _) => Err(tls::error_text(error)),
                 (Ok(()), None) => Err("EOF".to_owned()),

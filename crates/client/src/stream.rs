@@ -1,4 +1,6 @@
 //! Opens streams: snapshots and streamed ranges here, watches and keep-alives in their own modules.
+use std::pin::pin;
+
 use http::uri::PathAndQuery;
 use prost::Message;
 use proto::etcdserverpb::{
@@ -127,8 +129,9 @@ impl Client {
         R: Message + Default + 'static,
     {
         crate::unary::announce_alternative(&mut request, &connection);
-        let mut grpc = self.grpc(connection).await?;
+        let mut grpc = self.grpc(&connection).await?;
         let codec = ProstCodec::<Q, R>::default();
-        Ok(grpc.streaming(request, PathAndQuery::from_static(method), codec).await?.into_inner())
+        let response = pin!(grpc.streaming(request, PathAndQuery::from_static(method), codec));
+        Ok(connection.unless_closed(response).await?.into_inner())
     }
 }

@@ -1,4 +1,6 @@
 //! Unary calls, and the metadata of all calls.
+use std::pin::pin;
+
 use http::uri::PathAndQuery;
 use prost::Message;
 use tonic::metadata::AsciiMetadataValue;
@@ -51,17 +53,18 @@ impl Client {
             request.set_timeout(limit);
         }
         announce_alternative(&mut request, &connection);
-        let mut grpc = self.grpc(connection).await?;
+        let mut grpc = self.grpc(&connection).await?;
         let codec = ProstCodec::<Q, R>::default();
-        Ok(grpc.unary(request, PathAndQuery::from_static(method), codec).await?.into_inner())
+        let response = pin!(grpc.unary(request, PathAndQuery::from_static(method), codec));
+        Ok(connection.unless_closed(response).await?.into_inner())
     }
 
     /// Waits until the connection can take another call.
     pub(crate) async fn grpc(
         &self,
-        connection: Connection,
+        connection: &Connection,
     ) -> Result<tonic::client::Grpc<tonic::transport::Channel>, Status> {
-        let mut grpc = tonic::client::Grpc::new(connection.channel)
+        let mut grpc = tonic::client::Grpc::new(connection.channel.clone())
             .max_decoding_message_size(self.options.max_recv_bytes)
             .max_encoding_message_size(usize::MAX);
         grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;

@@ -1,8 +1,10 @@
 //! Kills a member repeatedly under load. It must not lose acknowledged writes, its revision must not decrease, and a
 //! watcher must receive each event once.
 use crate::harness::server::eventually_async;
-use crate::harness::{Member, Ports, WAIT_MAX, balsa, client_runtime};
-use etcd_client::{Client, EventType, GetOptions, WatchOptions};
+use crate::harness::{Member, Ports, WAIT_MAX, balsa, client_options, client_runtime};
+use etcd_client::{Client, GetOptions};
+use proto::etcdserverpb::WatchCreateRequest;
+use proto::mvccpb::event::EventType;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -32,17 +34,31 @@ async fn connect(endpoint: &str) -> Client {
     Client::connect([endpoint], None).await.expect("connect")
 }
 
+/// Runs `work` with a client without a timeout, until it ends or the client fails to connect again.
+async fn until_refused<W: Future<Output = ()>>(endpoint: String, work: impl FnOnce(client::Client) -> W) {
+    let (sender, mut refused) = tokio::sync::mpsc::unbounded_channel();
+    let mut options = client_options(&endpoint);
+    options.on_connection = Some(Arc::new(move |_, event| {
+        if matches!(event, client::ConnectionEvent::Failed(_)) {
+            let _ = sender.send(());
+        }
+    }));
+    let client = client::Client::connect_lazily(options).expect("a client").with_timeout(None);
+    tokio::select! {
+        () = work(client) => {}
+        _ = refused.recv() => {}
+    }
+}
+
 /// Writes 1, 2, 3, … to its own key until the server has ended.
-async fn write(endpoint: String, writer: usize, known: Arc<Mutex<Vec<KeyState>>>) {
-    let mut client = connect(&endpoint).await;
+async fn write(client: client::Client, writer: usize, known: Arc<Mutex<Vec<KeyState>>>) {
     loop {
         let value = {
             let mut known = known.lock().expect("not poisoned");
             known[writer].attempted += 1;
             known[writer].attempted
         };
-        let Ok(response) = client.put(key(writer), value.to_string(), None).await else { return };
-        let revision = response.header().expect("header").revision();
+        let Ok(revision) = client.kv().put(key(writer), value.to_string()).await else { return };
         let mut known = known.lock().expect("not poisoned");
         known[writer].acknowledged = value;
         known[writer].acknowledged_revision = revision;
@@ -50,18 +66,21 @@ async fn write(endpoint: String, writer: usize, known: Arc<Mutex<Vec<KeyState>>>
 }
 
 /// Watches from the revision after the last received one until the server has ended.
-async fn watch(endpoint: String, seen: ReceivedEvents) {
+async fn watch(client: client::Client, seen: ReceivedEvents) {
     let from = seen.lock().expect("not poisoned").last().map_or(1, |last| last.0 + 1);
-    let mut client = connect(&endpoint).await;
-    let options = WatchOptions::new().with_prefix().with_start_revision(from);
-    let Ok(mut stream) = client.watch("writer/", Some(options)).await else { return };
-    while let Ok(Some(response)) = stream.message().await {
+    let mut watcher = client.watch(WatchCreateRequest {
+        key: "writer/".into(),
+        range_end: "writer0".into(),
+        start_revision: from,
+        ..Default::default()
+    });
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    while let Ok(Some(response)) = watcher.next().await {
         let mut seen = seen.lock().expect("not poisoned");
-        for event in response.events() {
-            assert_eq!(event.event_type(), EventType::Put);
-            let kv = event.kv().expect("a key-value pair");
-            let value = kv.value_str().expect("digits").parse().expect("digits");
-            seen.push((kv.mod_revision(), kv.key_str().expect("text").into(), value, kv.version()));
+        for event in response.events {
+            assert_eq!(event.r#type(), EventType::Put);
+            let kv = event.kv.expect("a key-value pair");
+            seen.push((kv.mod_revision, text(&kv.key), text(&kv.value).parse().expect("digits"), kv.version));
         }
     }
 }
@@ -115,7 +134,7 @@ fn acknowledged_writes_survive_repeated_kills() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let data = dir.path().join("data");
     let ports = Ports::free();
-    let runtime = client_runtime();
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime with several threads");
     let known = Arc::new(Mutex::new(vec![KeyState::default(); WRITERS]));
     let seen: ReceivedEvents = Arc::default();
     let mut highest = 0;
@@ -125,9 +144,12 @@ fn acknowledged_writes_survive_repeated_kills() {
         let endpoint = ports.endpoint();
         runtime.block_on(async {
             check(&endpoint, &known, &mut highest).await;
-            let mut tasks = vec![tokio::spawn(watch(endpoint.clone(), seen.clone()))];
+            let seen = seen.clone();
+            let mut tasks = vec![tokio::spawn(until_refused(endpoint.clone(), |client| watch(client, seen)))];
             for writer in 0..WRITERS {
-                tasks.push(tokio::spawn(write(endpoint.clone(), writer, known.clone())));
+                let known = known.clone();
+                let work = move |client| write(client, writer, known);
+                tasks.push(tokio::spawn(until_refused(endpoint.clone(), work)));
             }
             eventually_async("some writes are acknowledged", async || {
                 let known = known.lock().expect("not poisoned");
@@ -145,7 +167,8 @@ fn acknowledged_writes_survive_repeated_kills() {
     runtime.block_on(async {
         let endpoint = ports.endpoint();
         check(&endpoint, &known, &mut highest).await;
-        let watcher = tokio::spawn(watch(endpoint, seen.clone()));
+        let events = seen.clone();
+        let watcher = tokio::spawn(until_refused(endpoint, |client| watch(client, events)));
         eventually_async("the watcher receives the last write", async || {
             seen.lock().expect("not poisoned").last().is_some_and(|last| last.0 == highest)
         })
