@@ -72,6 +72,11 @@ pub struct Response {
 impl Response {
     /// Reads a response. Follows its framing, because Go etcd does not always close a connection when asked to.
     pub fn read(stream: impl Read) -> io::Result<Response> {
+        Response::read_until(stream, |_| false)
+    }
+
+    /// Like [`Response::read`], but stops within a chunked body as soon as that `is_enough`.
+    pub fn read_until(stream: impl Read, is_enough: impl Fn(&[u8]) -> bool) -> io::Result<Response> {
         let (mut stream, mut response) = (BufReader::new(stream), Response::default());
         while !response.head.ends_with("\r\n\r\n") {
             response.head += &read_line(&mut stream)?;
@@ -86,6 +91,9 @@ impl Response {
             {
                 stream.by_ref().take(length).read_to_end(&mut response.body)?;
                 read_line(&mut stream)?;
+                if is_enough(&response.body) {
+                    return Ok(response);
+                }
             }
             // Skips the trailers.
             while read_line(&mut stream)? != "\r\n" {}

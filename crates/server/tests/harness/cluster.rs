@@ -62,7 +62,8 @@ impl Cluster {
         Cluster::prepare(binaries, flags, false)
     }
 
-    fn prepare(binaries: &[&Path], flags: &[&str], has_links: bool) -> Cluster {
+    /// Like [`Cluster::unstarted`], optionally with links that can be disconnected.
+    pub fn prepare(binaries: &[&Path], flags: &[&str], has_links: bool) -> Cluster {
         let dir = tempfile::tempdir().expect("a directory");
         let setup = Setup {
             programs: binaries.iter().map(|binary| binary.to_path_buf()).collect(),

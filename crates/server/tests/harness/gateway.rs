@@ -40,6 +40,11 @@ impl Call {
     }
 }
 
+/// Returns the protobuf form of a request.
+pub fn request_from_json(method: &Info, request: &Value) -> Vec<u8> {
+    DynamicMessage::deserialize(descriptor(method.request), request).expect("a valid request").encode_to_vec()
+}
+
 fn descriptor(name: &str) -> MessageDescriptor {
     static POOL: LazyLock<DescriptorPool> =
         LazyLock::new(|| DescriptorPool::decode(DESCRIPTORS).expect("valid descriptors"));

@@ -2,7 +2,7 @@
 #![allow(dead_code, reason = "each of the two test programs uses a part")]
 
 pub mod cluster;
-mod gateway;
+pub mod gateway;
 pub mod grpc;
 pub mod health;
 pub mod history;
@@ -36,7 +36,7 @@ pub fn client_options(endpoint: &str) -> client::Options {
     client::Options { dial_timeout: WAIT_MAX, ..client::Options::new([endpoint]) }
 }
 
-/// Returns the runtime for clients whose server is killed.
+/// Returns the runtime for clients of `etcd-client` whose server is killed.
 ///
 /// It has one thread. With more, hyper can queue a request while another thread ends the task of its connection. That
 /// request gets no result until the next call replaces the connection, so a client without a deadline waits for ever.

@@ -12,4 +12,5 @@ mod faults;
 mod health;
 mod links;
 mod stalls;
+mod states;
 mod steering;
