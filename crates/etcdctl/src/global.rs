@@ -139,7 +139,9 @@ pub fn from_environment(flags: &mut Flags, is_watch: bool) -> Result<(), Failure
     for name in names.filter(|name| name.starts_with(PREFIX)) {
         let known = FLAGS.iter().any(|flag| variable(flag) == name);
         let known = known || is_watch && WATCH_VARIABLES.contains(&name.as_str());
-        if !known {
+        // Scripts for etcd 3.5 select the only API that is left, and some of them parse stderr.
+        let selects_v3 = name == "ETCDCTL_API" && std::env::var_os(&name).is_some_and(|value| value == "3");
+        if !known && !selects_v3 {
             // Unlike Go's etcdctl, omit the value, because it may be a password.
             let fields = [("environment-variable", name.as_str())];
             log::line("warn", None, "etcdctl/global.rs", "unrecognized environment variable", &fields);

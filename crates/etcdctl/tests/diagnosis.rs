@@ -206,3 +206,17 @@ fn name_of_a_member_puts_no_control_characters_on_the_terminal() {
         assert!(!text.contains(['\x1b', '\u{9b}', '\u{202e}']), "{text:?}");
     }
 }
+
+#[test]
+fn variable_that_selects_the_api_causes_no_warning_for_version_3() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(Setup::new(&balsa(etcdctl()), 1, dir.path())).unwrap();
+    let stderr = |version: &str| {
+        let mut command = process::command(etcdctl());
+        command.env("ETCDCTL_API", version).args(["member", "list", "--endpoints", &cluster.endpoints()]);
+        let child = process::capture_in_process_group(&mut command).spawn().unwrap();
+        String::from_utf8(process::finish(child).unwrap().stderr).unwrap()
+    };
+    assert_eq!(stderr("3"), "");
+    assert!(stderr("2").contains("ETCDCTL_API"));
+}
