@@ -23,6 +23,7 @@ mod session;
 mod socket;
 pub mod srv;
 mod stream;
+mod tokens;
 mod txn;
 mod unary;
 mod watch;
@@ -47,6 +48,7 @@ pub use watch::{Progress, Watcher};
 use balancer::Balancer;
 use dial::TlsSettings;
 use proto::etcdserverpb::AuthenticateRequest;
+use tokens::Tokens;
 
 /// A client of a cluster. Clones are cheap and share one connection.
 #[derive(Clone)]
@@ -54,8 +56,8 @@ pub struct Client {
     options: Arc<Options>,
     balancer: Arc<Balancer>,
     tls: Arc<TlsSettings>,
-    /// Auth token, sent as the metadata `token`. Renewed when the server rejects it.
-    token: Arc<parking_lot::RwLock<Option<String>>>,
+    /// Auth tokens, one of which is sent as the metadata `token`. It is renewed when the server rejects it.
+    tokens: Arc<parking_lot::RwLock<Tokens>>,
     timeout: Option<Duration>,
     accepts_damage: bool,
 }
@@ -85,7 +87,7 @@ impl Client {
         Ok(Client {
             balancer: Arc::new(Balancer::new(&options, &tls)),
             tls,
-            token: Arc::new(parking_lot::RwLock::new(options.token.clone())),
+            tokens: Arc::new(parking_lot::RwLock::new(Tokens::new(options.token.clone()))),
             timeout: options.dial_limit(),
             accepts_damage: false,
             options: Arc::new(options),
@@ -113,7 +115,7 @@ impl Client {
             balancer: Arc::new(Balancer::new(&options, &self.tls)),
             tls: Arc::clone(&self.tls),
             options: Arc::new(options),
-            token: Arc::clone(&self.token),
+            tokens: Arc::clone(&self.tokens),
             timeout: self.timeout,
             accepts_damage: self.accepts_damage,
         }
@@ -143,7 +145,7 @@ impl Client {
     #[must_use]
     pub fn without_user(&self) -> Client {
         let options = Arc::new(Options { user: None, token: None, ..(*self.options).clone() });
-        Client { options, token: Arc::default(), ..self.clone() }
+        Client { options, tokens: Arc::default(), ..self.clone() }
     }
 
     /// Exchanges the password for a new token, if there is one. Calls do this by themselves when they need to.
@@ -153,11 +155,11 @@ impl Client {
     pub async fn authenticate(&self) -> Result<(), Error> {
         let Some((name, password)) = self.options.user.clone() else { return Ok(()) };
         // Some versions of etcd reject even this call if it has an expired token.
-        let anonymous = Client { token: Arc::default(), ..self.clone() };
+        let anonymous = Client { tokens: Arc::default(), ..self.clone() };
         match anonymous.fetch_token(AuthenticateRequest { name, password }).await {
-            Ok(response) => *self.token.write() = Some(response.token),
+            Ok(response) => self.tokens.write().insert(self.endpoints(), response.token),
             Err(Error::Server(status)) if status.message() == error::AUTH_NOT_ENABLED => {
-                *self.token.write() = None;
+                *self.tokens.write() = Tokens::default();
             }
             Err(error) => return Err(error),
         }

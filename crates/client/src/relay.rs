@@ -185,7 +185,7 @@ impl Relay {
             balancer: Arc::new(Balancer::new(&options, &self.tls)),
             options: Arc::new(options),
             tls: self.tls.clone(),
-            token: Arc::default(),
+            tokens: Arc::default(),
             timeout: None,
         };
         client.http_get(path).await.inspect_err(|_| route.switch(&connection))

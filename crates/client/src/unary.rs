@@ -79,7 +79,7 @@ impl Client {
             metadata.insert("balsa-accepts-damage", AsciiMetadataValue::from_static("true"));
         }
         metadata.insert("client-api-version", AsciiMetadataValue::from_static(API_VERSION));
-        if let Some(token) = self.token.read().as_ref().and_then(|token| token.parse().ok()) {
+        if let Some(token) = self.tokens.read().get(self.endpoints()).and_then(|token| token.parse().ok()) {
             metadata.insert("token", token);
         }
         request
