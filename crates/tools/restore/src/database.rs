@@ -15,6 +15,9 @@ use store::Member;
 use crate::source::Source;
 use crate::{Cancel, Error, Event, Observer, Options, Writer};
 
+/// The end of the key of a NOSPACE alarm. The key is an encoded `AlarmMember`, whose last field is the type.
+const NOSPACE_SUFFIX: [u8; 2] = [0x10, 0x01];
+
 /// Copies the database to `db` and checks its hash.
 pub fn copy(
     options: &Options,
@@ -102,6 +105,7 @@ pub fn edit(
             backend.delete(bucket, &record.map_err(failed)?.0);
         }
     }
+    remove_nospace_alarms(&mut backend).map_err(failed)?;
     let (revision, hash) = identify(&backend, options.revision_bump).map_err(failed)?;
     if options.revision_bump > 0 {
         bump_revision(options, revision, &mut backend, observer)?;
@@ -121,6 +125,18 @@ pub fn edit(
     backend.commit().map_err(failed)?;
     store::Store::inspect(backend).map_err(|error| Error::content(&options.snapshot, error))?;
     Ok((revision, hash))
+}
+
+/// Removes the NOSPACE alarms of the old members, which no new member would clear. CORRUPT stays, because it may concern
+/// the restored data.
+fn remove_nospace_alarms(backend: &mut Backend) -> Result<(), backend::Error> {
+    for record in backend.range(Bucket::Alarm, &[], None) {
+        let (key, _) = record?;
+        if key.ends_with(&NOSPACE_SUFFIX) {
+            backend.delete(Bucket::Alarm, &key);
+        }
+    }
+    Ok(())
 }
 
 /// Returns the revision of the last record, and a hash of the restored state. Snapshots of different members at one index

@@ -1,23 +1,29 @@
 //! Calls `restore` as a library.
+#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use std::path::Path;
 use std::sync::Arc;
 
 use backend::{Backend, Bucket, Reader};
+use bytes::Bytes;
 use disk::{Disk, OsDisk};
 use golang::Url;
 use restore::{Cancel, Error, Event, Options, restore};
 use sha2::{Digest, Sha256};
 
-#[test]
-fn restore_that_is_canceled_at_any_event_leaves_nothing_and_can_be_repeated() {
-    let scratch = tempfile::tempdir().unwrap();
-    let dir = scratch.path();
+/// Writes a snapshot with these encoded alarms, and returns the options that restore it.
+fn prepare(dir: &Path, alarms: &[&'static [u8]]) -> Options {
     let snapshot = dir.join("snapshot.db");
-    drop(Backend::open(Arc::new(OsDisk), &snapshot, backend::Options::default()).unwrap());
+    let mut backend = Backend::open(Arc::new(OsDisk), &snapshot, backend::Options::default()).unwrap();
+    for &alarm in alarms {
+        backend.put(Bucket::Alarm, Bytes::from_static(alarm), Bytes::new());
+    }
+    backend.commit().unwrap();
+    drop(backend);
+
     let content = std::fs::read(&snapshot).unwrap();
     std::fs::write(&snapshot, [&content[..], &Sha256::digest(&content)].concat()).unwrap();
-    let options = Options {
+    Options {
         identity: None,
         has_stored_members: false,
         snapshot,
@@ -29,7 +35,27 @@ fn restore_that_is_canceled_at_any_event_leaves_nothing_and_can_be_repeated() {
         revision_bump: 1000,
         skip_hash_check: false,
         map_min_bytes: 1 << 20,
-    };
+    }
+}
+
+#[test]
+fn restore_drops_nospace_and_keeps_corrupt() {
+    const NOSPACE: &[u8] = &[0x08, 7, 0x10, 1];
+    const CORRUPT: &[u8] = &[0x08, 7, 0x10, 2];
+    let dir = tempfile::tempdir().unwrap();
+    let options = prepare(dir.path(), &[NOSPACE, CORRUPT]);
+    restore(&options, &mut |_| (), &Cancel::default()).unwrap();
+
+    let tx = Reader::open(&OsDisk, &options.data_dir.join("member/snap/db")).unwrap().read();
+    assert!(tx.get(Bucket::Alarm, NOSPACE).unwrap().is_none());
+    assert!(tx.get(Bucket::Alarm, CORRUPT).unwrap().is_some());
+}
+
+#[test]
+fn restore_that_is_canceled_at_any_event_leaves_nothing_and_can_be_repeated() {
+    let scratch = tempfile::tempdir().unwrap();
+    let dir = scratch.path();
+    let options = prepare(dir, &[]);
     let names = |dir: &Path| OsDisk.list(dir).unwrap();
 
     // Each round cancels one event later. The last round cancels at `Finished`, which has no effect.
