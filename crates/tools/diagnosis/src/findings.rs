@@ -288,6 +288,11 @@ let (effect, advice) = match AlarmType::try_from(alarm) {
                 "the data of members differs, and it is not known whose is right",
                 "Remove no member yet. Run `etcdctl endpoint hashkv --cluster --explain` to find out which members are damaged.",
             ),
+            Ok(AlarmType::Nospace) if space::has_room(report) => (
+                "the database has reached its quota, and the cluster refuses writes",
+                "Run `etcdctl alarm disarm`, because no member that responds is near its quota now. If the alarm returns, \
+                 raise --quota-backend-bytes of the member that it names.",
+            ),
             Ok(AlarmType::Nospace) => (
                 "the database has reached its quota, and the cluster refuses writes",
                 make_room.as_str(),

@@ -2,7 +2,7 @@
 use golang::{quote, size};
 use load::{Filler, SpaceUse};
 
-use super::responding;
+use super::{QUOTA_SHARE_MAX, quota_share, responding};
 use crate::collect::Report;
 
 fn usage(report: &Report) -> Option<&SpaceUse> {
@@ -22,10 +22,18 @@ pub(super) fn cause(report: &Report) -> String {
     format!(" It has {live} of live data, {history} of history and {free} of free pages.{list}")
 }
 
+/// Returns whether all members that respond are well below their quota.
+pub(super) fn has_room(report: &Report) -> bool {
+    responding(report).all(|(_, responses)| {
+        // A member without a quota reports none, but Go etcd 3.5 reports its quota only in the metrics.
+        quota_share(responses).map_or(responses.metrics.is_ok(), |share| share < QUOTA_SHARE_MAX)
+    })
+}
+
 pub(super) fn advice_for_database(report: &Report) -> String {
     let advice = advice(report, usage(report).map(SpaceUse::filler), "--quota-backend-bytes");
     advice
-        + " Balsa then releases the space and clears the alarm. With Go etcd, run `etcdctl defrag --cluster` and `etcdctl alarm disarm`."
+        + " Balsa then releases the space and clears the alarm. If the alarm stays, run `etcdctl alarm disarm`. With Go etcd, run `etcdctl defrag --cluster` and `etcdctl alarm disarm`."
 }
 
 pub(super) fn advice(report: &Report, filler: Option<Filler>, flag: &str) -> String {

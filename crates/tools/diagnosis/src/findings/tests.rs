@@ -402,3 +402,17 @@ fn alarm_corrupt_is_disarmed_only_after_a_confirmed_repair() {
     assert!(!advises_to_disarm("intact", None));
     assert!(!advises_to_disarm("unknown", Some(7)));
 }
+
+#[test]
+fn alarm_nospace_costs_no_history_if_no_member_is_full() {
+    let advice = |db_size: i64| {
+        let mut report = healthy_report();
+        let status = &mut report.members[2].responses.as_mut().unwrap().status;
+        status.errors.push("memberID:9 alarm:NOSPACE".to_owned());
+        status.db_size = db_size;
+        find(&report).remove(0).advice
+    };
+    assert!(advice(1_000_000_000).starts_with("Run `etcdctl alarm disarm`"));
+    assert!(!advice(1_000_000_000).contains("compact"));
+    assert!(advice(2_000_000_000).contains("compact"));
+}
