@@ -114,6 +114,7 @@ pub fn find(report: &Report) -> Vec<Finding> {
         permissions::find,
         versions,
         unused_space,
+        missing_checksums,
         member_list_error,
         not_checked,
     ];
@@ -646,6 +647,19 @@ fn unused_space(report: &Report) -> Vec<Finding> {
         .map(|list| format!("Much of the database file is unused: {list}."));
     let advice = "`etcdctl defrag` releases the space. Do it for one member after the other, and for the leader last: members of \
                   Go etcd serve no requests meanwhile.";
+    problem.map(|problem| finding(Note, problem, advice)).into_iter().collect()
+}
+
+fn missing_checksums(report: &Report) -> Vec<Finding> {
+    let uncovered = |responses: &MemberResponses| {
+        let percent = responses.health().data.checksummed_percent?;
+        (percent < 100.0).then(|| format!("{:.1} %", 100.0 - percent))
+    };
+    let problem = list_matching_members(report, uncovered).map(|list| {
+        format!("A part of the database has no checksums, so damaged values there could be served: {list}.")
+    });
+    let advice = "Run `etcdctl defrag` on these members, which adds the checksums that Go etcd does not write. A member adds \
+                  none if its disk is nearly full or it is above about 80 % of its quota, so make space first.";
     problem.map(|problem| finding(Note, problem, advice)).into_iter().collect()
 }
 

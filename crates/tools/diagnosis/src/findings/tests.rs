@@ -416,3 +416,14 @@ fn alarm_nospace_costs_no_history_if_no_member_is_full() {
     assert!(!advice(1_000_000_000).contains("compact"));
     assert!(advice(2_000_000_000).contains("compact"));
 }
+
+#[test]
+fn pages_without_checksums_are_found() {
+    let found = |percent: Option<f64>| {
+        let page = serde_json::json!({"data": {"state": "intact", "checksummed_percent": percent}});
+        findings_after_response(|responses| responses.details = page.clone())
+    };
+    assert!(found(Some(25.0)).ends_with("could be served: m3 (75.0 %).\n"));
+    assert_eq!(found(Some(100.0)), "");
+    assert_eq!(found(None), "");
+}
