@@ -126,6 +126,18 @@ impl Builder {
         self
     }
 
+    /// Sets the patch number of the emulated version, like the 16 in `--emulated-version=3.5.16`.
+    pub fn emulated_patch(mut self, patch: u32) -> Builder {
+        self.config.emulated_patch = patch;
+        self
+    }
+
+    /// Permits a start on data with keys of the v2 API, like `--v2-deprecation=write-only-drop-data`. They are lost.
+    pub fn drop_v2_keys(mut self, drops: bool) -> Builder {
+        self.config.drop_v2_keys = drops;
+        self
+    }
+
     /// Adds limits on the space of prefixes, like `--prefix-quota`: `"/tenants/*/=25%"`.
     pub fn prefix_quota(mut self, limits: &str) -> Builder {
         self.config.prefix_quota.push(limits.into());

@@ -95,6 +95,8 @@ pub mod meta {
     pub const SCHEDULED_COMPACT: &[u8] = b"scheduledCompactRev";
     /// Revision (17 bytes) of the last completed compaction.
     pub const FINISHED_COMPACT: &[u8] = b"finishedCompactRev";
+    /// The releases whose checks apply to txns, as in `0=3.5.16 812=`. Only Balsa uses it, and members may differ in it.
+    pub const EMULATION: &[u8] = b"balsaEmulation";
 }
 
 /// Keys of the bucket `auth`.

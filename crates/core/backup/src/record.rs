@@ -123,6 +123,9 @@ pub struct Log {
     /// Earlier releases do not write this field.
     #[prost(message, optional, tag = "9")]
     pub clock: Option<Clock>,
+    /// The [`store::Emulation`] with which the writer has applied the entries. It may have changed since the base.
+    #[prost(string, tag = "10")]
+    pub emulation: String,
 }
 
 impl Log {

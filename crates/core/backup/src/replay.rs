@@ -206,6 +206,8 @@ impl<'a> Replay<'a> {
         if log.previous != self.link {
             return Err(Error::damaged(name, "is foreign: it does not continue the object before it"));
         }
+        let emulation = store::Emulation::parse(log.emulation.as_bytes());
+        self.store.set_emulation(emulation.ok_or_else(|| Error::damaged(name, "names an invalid release"))?);
         log.options.assign_to(self.store.options_mut());
         (self.log, self.link) = (log, link);
         Ok(())

@@ -171,8 +171,12 @@ impl KvReader {
     /// # Errors
     /// [`Error::Backend`].
     pub fn hash(&self) -> Result<u32, Error> {
-        const IGNORED: [&[u8]; 3] =
-            [schema::meta::CONSISTENT_INDEX, schema::meta::TERM, schema::meta::STORAGE_VERSION];
+        const IGNORED: [&[u8]; 4] = [
+            schema::meta::CONSISTENT_INDEX,
+            schema::meta::TERM,
+            schema::meta::STORAGE_VERSION,
+            schema::meta::EMULATION,
+        ];
         let tx = self.backend.read();
         let mut crc = 0;
         for bucket in Bucket::BY_NAME {

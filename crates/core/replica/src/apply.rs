@@ -257,10 +257,6 @@ impl Applier {
                 let what = "failed to apply a committed entry";
                 return Err(Fatal { what, error: error.to_string(), cause: (*kind).into() });
             }
-            if let Some(txn) = &outcome.contested {
-                let own_id = self.store.options_mut().member_id;
-                self.database.admit_refusal(index, txn, self.store.members(), own_id)?;
-            }
             if let Ok(Response::Compaction { physical: true, revision, .. }) = &outcome.result {
                 self.physical_compaction = Some(*revision);
             }

@@ -67,8 +67,8 @@ pub use data::received::{
 };
 pub use data::standing::{Condition, Origin, Past, Standing};
 pub use data::start::{
-    CheckedCopy, DataDir, DataDirError, FirstStart, Ids, Repair, RestartOptions, StartEnv, StartEvent,
-    StartedMember,
+    CheckedCopy, DataDir, DataDirError, FirstStart, Ids, Judged, Repair, RestartOptions, StartEnv,
+    StartEvent, StartedMember,
 };
 pub use data::verdict::{Action, Finding, Purpose, Rival};
 pub use data::{founding, replay};

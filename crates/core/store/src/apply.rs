@@ -102,7 +102,7 @@ impl Store {
             Kind::ClusterVersionSet(r) => self.set_cluster_version(r, outcome)?,
             Kind::MemberAttrSet(r) => self.set_member_attributes(r, outcome)?,
             Kind::DowngradeInfoSet(r) => self.set_downgrade(r, outcome)?,
-            Kind::DowngradeVersionTest => {}
+            Kind::DowngradeVersionTest | Kind::V2Read => {}
             _ if outcome.is_replay => {}
             _ => return self.execute_checked(ctx, outcome),
         }
@@ -116,7 +116,7 @@ impl Store {
         outcome: &mut Outcome,
     ) -> Result<Response, ApplyError> {
         self.check_alarms(&ctx.request.kind)?;
-        self.check_permission(ctx.request, outcome)?;
+        self.check_permission(ctx, outcome)?;
         let exceeds_quota = !self.has_space(&ctx.request.kind);
         let response = self.dispatch(ctx, outcome)?;
         if exceeds_quota {
@@ -151,17 +151,18 @@ impl Store {
         Ok(())
     }
 
-    fn check_permission(&self, request: &Request, outcome: &mut Outcome) -> Result<(), ApplyError> {
+    fn check_permission(&self, ctx: &ApplyContext<'_>, outcome: &mut Outcome) -> Result<(), ApplyError> {
         if !self.auth.enabled {
             return Ok(());
         }
-        let permission = PermissionCheck::new(&self.auth, &self.shared.leases, request.identity());
-        match &request.kind {
+        let permission = PermissionCheck::new(&self.auth, &self.shared.leases, ctx.request.identity());
+        match &ctx.request.kind {
             Kind::Put(r) => permission.put(r),
             Kind::Range(r) => permission.range(r),
             Kind::DeleteRange(r) => permission.delete_range(r),
             Kind::Txn(r) => {
-                permission.txn(r).inspect_err(|_| outcome.contested = permission.contest(r).map(Box::new))
+                let checked = permission.txn_with(self.emulation.checks_at(ctx.index), r);
+                checked.inspect_err(|_| outcome.is_contested = permission.is_contested(r))
             }
             Kind::LeaseRevoke(r) => permission.lease_keys_write(r.id),
             Kind::AuthEnable

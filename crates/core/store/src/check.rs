@@ -22,6 +22,16 @@ pub fn check_role_add(r: &pb::AuthRoleAddRequest) -> Result<(), ApplyError> {
     if r.name.len() > NAME_BYTES_MAX { Err(ApplyError::RoleNameTooLong) } else { Ok(()) }
 }
 
+/// Returns the permission of a grant, if its range is valid.
+pub fn check_grant(r: &pb::AuthRoleGrantPermissionRequest) -> Result<&proto::authpb::Permission, ApplyError> {
+    let granted = r.perm.as_ref().ok_or(ApplyError::PermissionNotGiven)?;
+    if crate::auth::perms::is_grantable(granted) {
+        Ok(granted)
+    } else {
+        Err(ApplyError::InvalidAuthManagement)
+    }
+}
+
 /// Default maximum number of operations in a txn (`--max-txn-ops`).
 pub const TXN_OPS_MAX: usize = 128;
 

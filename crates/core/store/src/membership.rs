@@ -229,6 +229,7 @@ impl Store {
             return Ok(());
         }
         self.backend.put(Bucket::Cluster, Bytes::from_static(cluster::VERSION), version.to_string().into());
+        self.end_outgrown_emulation(self.position.index + 1);
         if before != Some(version) {
             outcome.cluster_version = Some(version);
         }

@@ -21,6 +21,8 @@ pub struct Options {
     pub txn_response_bytes: usize,
     /// The etcd version (3.5, 3.6 or 3.7) with which this member stays compatible.
     pub emulated_version: Version,
+    /// The patch release that the operator has named. It counts from [`crate::Store::emulate_from`] on.
+    pub emulated_release: Option<golang::Release>,
     /// Feature gate LeaseCheckpointPersist: store remaining TTLs even if the cluster version is below 3.6.
     pub lease_checkpoint_persist: bool,
     /// `--max-learners`. Must be equal on all members.
@@ -42,6 +44,7 @@ impl Default for Options {
             prefix_quotas: Rules::default(),
             txn_response_bytes: 512 << 20,
             emulated_version: Version::V3_7,
+            emulated_release: None,
             lease_checkpoint_persist: false,
             learners_max: 1,
             token_kind: TokenKind::Simple,

@@ -37,7 +37,7 @@ pub struct Outcome {
     /// The quota is exceeded and no NOSPACE alarm is active. Propose one before responding.
     pub wants_nospace_alarm: bool,
     /// The request was refused, but an older Go etcd executes it.
-    pub contested: Option<Box<crate::permission::Contested>>,
+    pub is_contested: bool,
     /// Alarms have changed (see [`crate::StoreReader::alarms`]).
     pub alarms_changed: bool,
     /// Users, roles or auth settings have changed.
@@ -74,7 +74,7 @@ impl Outcome {
             leases: Vec::new(),
             tokens: Vec::new(),
             wants_nospace_alarm: false,
-            contested: None,
+            is_contested: false,
             alarms_changed: false,
             auth_changed: false,
             members_changed: false,

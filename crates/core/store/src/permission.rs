@@ -5,6 +5,7 @@
 //! keys attached to a lease.
 
 use bytes::Bytes;
+use golang::TxnChecks;
 use parking_lot::Mutex;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::alarm_request::AlarmAction;
@@ -15,41 +16,8 @@ use crate::auth::perms::KeyRange;
 use crate::auth::{AuthState, Identity};
 use crate::lease::LeaseTable;
 
-/// How much of a txn a release of etcd checks, from the least to the most. Markers store the numbers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum TxnChecks {
-    /// Skips nested txns, and the lease and `prev_kv` of a put.
-    TopLevel = 0,
-    /// Skips the lease and `prev_kv` of a put.
-    Nested = 1,
-    /// What Balsa checks.
-    All = 2,
-}
-
-impl TxnChecks {
-    /// Returns the checks of a version of Go etcd.
-    #[must_use]
-    pub fn of_go_etcd(version: &str) -> TxnChecks {
-        let numbers: Vec<u32> = version.split(['.', '-', '+']).map_while(|part| part.parse().ok()).collect();
-        match numbers[..] {
-            [3, 5, 0..=27, ..] | [3, 6, 0..=8, ..] => TxnChecks::TopLevel,
-            [3, 5, 28..=29, ..] | [3, 6, 9..=10, ..] => TxnChecks::Nested,
-            _ => TxnChecks::All,
-        }
-    }
-}
-
-/// A txn that Balsa refuses, but for which an older release of Go etcd may write.
-#[derive(Debug)]
-pub struct Contested {
-    /// The strictest checks that it passes.
-    pub passes: TxnChecks,
-    /// The user who has sent it.
-    pub user: String,
-}
-
 /// Returns whether a txn has a matching operation, in any branch and at any depth.
-fn has_op(r: &pb::TxnRequest, is_match: fn(&Op) -> bool) -> bool {
+pub(crate) fn has_op(r: &pb::TxnRequest, is_match: fn(&Op) -> bool) -> bool {
     let mut ops = r.success.iter().chain(&r.failure).filter_map(|op| op.request.as_ref());
     ops.any(|op| is_match(op) || matches!(op, Op::RequestTxn(nested) if has_op(nested, is_match)))
 }
@@ -120,24 +88,13 @@ impl<'a> PermissionCheck<'a> {
         self.txn_with(TxnChecks::All, r)
     }
 
-    /// Finds out whether an older release of Go etcd may write for a Txn that [`PermissionCheck::txn`] has refused.
+    /// Returns whether an older release of Go etcd may write for a refused Txn.
     #[cold]
-    pub(crate) fn contest(&self, r: &pb::TxnRequest) -> Option<Contested> {
-        let passes = [TxnChecks::Nested, TxnChecks::TopLevel]
-            .into_iter()
-            .find(|checks| self.txn_with(*checks, r).is_ok())?;
-        may_write(r).then(|| Contested { passes, user: self.identity.user.to_owned() })
+    pub(crate) fn is_contested(&self, r: &pb::TxnRequest) -> bool {
+        may_write(r) && self.txn_with(TxnChecks::TopLevel, r).is_ok()
     }
 
-    /// Fails only for a [`Contested`] Txn.
-    pub fn uncontested(&self, r: &pb::TxnRequest) -> Result<(), ApplyError> {
-        match self.txn(r) {
-            Err(denial) if self.contest(r).is_some() => Err(denial),
-            _ => Ok(()),
-        }
-    }
-
-    /// Returns false if this state proves that a Txn which was applied earlier was not [`Contested`].
+    /// Returns false if this state proves that a Txn which was applied earlier passed all checks, or none.
     pub(crate) fn may_have_been_contested(&self, r: &pb::TxnRequest) -> bool {
         if !may_write(r) || !has_op(r, is_checked_differently) {
             return false;
@@ -153,7 +110,7 @@ impl<'a> PermissionCheck<'a> {
         self.txn(r).is_err() || has_op(r, |op| matches!(op, Op::RequestPut(put) if put.lease != 0))
     }
 
-    fn txn_with(&self, checks: TxnChecks, r: &pb::TxnRequest) -> Result<(), ApplyError> {
+    pub(crate) fn txn_with(&self, checks: TxnChecks, r: &pb::TxnRequest) -> Result<(), ApplyError> {
         for compare in &r.compare {
             self.read(&compare.key, &compare.range_end)?;
         }
@@ -235,13 +192,5 @@ mod tests {
         assert_eq!(permission("u", 5).keys_read(&[]), Ok(()));
         assert_eq!(permission("root", 4).keys_read(&["k".into()]), Ok(()), "root may use an older token");
         assert_eq!(permission("", 0).keys_read(&["k".into()]), Err(ApplyError::UserEmpty));
-    }
-
-    #[test]
-    fn go_etcd_has_added_the_checks_of_txns_in_two_steps() {
-        let of = TxnChecks::of_go_etcd;
-        assert_eq!(["3.5.27", "3.6.0-rc.1", "3.6.8"].map(of), [TxnChecks::TopLevel; 3]);
-        assert_eq!(["3.6.9", "3.6.10"].map(of), [TxnChecks::Nested; 2]);
-        assert_eq!(["3.5.30", "3.6.11", "3.7.0", ""].map(of), [TxnChecks::All; 4]);
     }
 }

@@ -17,7 +17,7 @@ use crate::lease::{Lease, LeaseTable, PAGE_MAX, collect_in_pages};
 use crate::permission::PermissionCheck;
 use crate::quota::Quota;
 use crate::request::{self, Kind, Request};
-use crate::{ApplyError, Member, MemberChange, Members, Options, Version, membership, nested};
+use crate::{ApplyError, Emulation, Member, MemberChange, Members, Options, Version, membership, nested};
 
 /// Number of finished compactions for which details are kept.
 const COMPACTIONS_MAX: usize = 10;
@@ -31,6 +31,7 @@ pub(crate) struct Shared {
     pub auth: ArcSwap<AuthState>,
     pub members: ArcSwap<Members>,
     pub alarms: ArcSwap<Alarms>,
+    pub emulation: ArcSwap<Emulation>,
     pub owns_nospace: AtomicBool,
     pub leases: Mutex<LeaseTable>,
     pub storage_version: Mutex<Option<Version>>,
@@ -95,6 +96,18 @@ impl StoreReader {
     #[must_use]
     pub fn revision(&self) -> i64 {
         self.kv.current_revision()
+    }
+
+    /// Returns the releases whose checks apply to txns.
+    #[must_use]
+    pub fn emulation(&self) -> Arc<Emulation> {
+        self.shared.emulation.load_full()
+    }
+
+    /// Returns whether the cluster version admits members of Go etcd 3.5 or 3.6.
+    #[must_use]
+    pub fn admits_older_members(&self) -> bool {
+        self.shared.members.load().cluster_version < Some(Version::V3_7)
     }
 
     /// Checks a request that another member has forwarded to this one for proposal.
@@ -283,7 +296,7 @@ impl StoreReader {
         check(&PermissionCheck::new(&auth, &self.shared.leases, identity))
     }
 
-    /// Returns whether the data of an applied normal entry may have been a [`crate::permission::Contested`] txn.
+    /// Returns whether the data of an applied normal entry may have been a txn that only older checks permit.
     #[must_use]
     pub fn may_have_been_contested(&self, data: &Bytes) -> bool {
         let auth = self.auth();

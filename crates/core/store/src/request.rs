@@ -84,6 +84,8 @@ pub(crate) enum Kind {
     DowngradeInfoSet(mpb::DowngradeInfoSetRequest),
     /// Used by tests of etcd. Has no effect.
     DowngradeVersionTest,
+    /// A read of the v2 store, or the expiry of its keys. With `--enable-v2`, etcd 3.5 sends one for `/health`.
+    V2Read,
 }
 
 impl Request {
@@ -163,6 +165,7 @@ impl Request {
             None if method == "PUT" && path == "/0/version" => {
                 Kind::ClusterVersionSet(mpb::ClusterVersionSetRequest { ver: r.val().to_owned() })
             }
+            _ if matches!(method, "QGET" | "SYNC") => Kind::V2Read,
             _ => return Err(format!("v2 request is not supported: {method} {path:?}")),
         };
         Ok(Self { id: r.id(), user: String::new(), auth_revision: 0, kind })
@@ -219,6 +222,9 @@ impl Kind {
             }
             Kind::MemberAttrSet(r) if r.member_attributes.is_none() || !members.is_known_id(r.member_id) => {
                 Err(format!("member {:x} is unknown or its attributes are missing", r.member_id))
+            }
+            Kind::V2Read if members.cluster_version > Some(Version::V3_5) => {
+                Err("v2 requests are not supported above cluster version 3.5".into())
             }
             Kind::Txn(r) => check::check_kept_values(r, None).map(drop).map_err(|error| error.to_string()),
             _ => Ok(()),

@@ -15,7 +15,7 @@ use crate::auth::{self, AuthState};
 use crate::lease::LeaseTable;
 use crate::reader::{FinishedCompaction, Shared};
 use crate::record::{damaged, decode_u64};
-use crate::{ConfState, Error, Members, Options, StoreReader, Version, membership, v2};
+use crate::{ConfState, Emulation, Error, Members, Options, StoreReader, Version, membership, v2};
 
 /// The replicated state of one member.
 pub struct Store {
@@ -26,6 +26,7 @@ pub struct Store {
     pub(crate) auth: Arc<AuthState>,
     pub(crate) members: Arc<Members>,
     pub(crate) alarms: Arc<Alarms>,
+    pub(crate) emulation: Arc<Emulation>,
     /// Position of the last applied entry.
     pub(crate) position: Position,
     /// Position that was last put into the bucket `meta`. It may not be committed yet.
@@ -81,6 +82,7 @@ impl Store {
     /// Finds the damage for which [`Store::open`] would refuse a database, without the memory for an index.
     pub fn inspect(mut backend: Backend) -> Result<Inspection, Error> {
         load_tables(&mut backend, 0)?;
+        Emulation::load(&backend)?;
         mvcc::check_records(&backend.read())?;
         Inspection::of(&backend)
     }
@@ -97,6 +99,7 @@ impl Store {
         let members = Arc::new(membership::load(&backend)?);
         check_cluster_version(members.cluster_version, options.emulated_version)?;
         let position = load_position(&backend)?;
+        let emulation = Arc::new(Emulation::load(&backend)?);
         let compaction_done = if kv.is_compacting() { -1 } else { kv.compact_revision() };
         let shared = Arc::new(Shared {
             options: options.clone(),
@@ -106,6 +109,7 @@ impl Store {
             auth: ArcSwap::new(auth.clone()),
             members: ArcSwap::new(members.clone()),
             alarms: ArcSwap::new(alarms.clone()),
+            emulation: ArcSwap::new(emulation.clone()),
             owns_nospace: false.into(),
             leases,
             storage_version: Mutex::new(storage_version),
@@ -118,6 +122,7 @@ impl Store {
             auth,
             members,
             alarms,
+            emulation,
             position,
             written: position,
             conf_state: None,
@@ -145,14 +150,17 @@ impl Store {
 
     /// Like [`Store::restore`], for a store that was opened with the options of this one.
     pub fn replace(&mut self, mut opened: Store, index: u64, term: u64) -> Result<(), Error> {
+        opened.inherit_emulation(self.own_emulation());
         opened.write_position();
-        let Store { backend, kv, shared, auth, members, alarms, position, written, .. } = opened;
+        let Store { backend, kv, shared, auth, members, alarms, emulation, position, written, .. } = opened;
         // Replace permissions first, so that new data is never read with old permissions.
         self.auth = auth;
         self.publish_auth();
         self.kv.replace(kv, &mut self.backend, backend);
         std::mem::swap(&mut *self.shared.leases.lock(), &mut *shared.leases.lock());
         (self.members, self.alarms) = (members, alarms);
+        self.shared.emulation.store(emulation.clone());
+        self.emulation = emulation;
         self.shared.owns_nospace.store(false, Ordering::Release);
         self.publish_members();
         self.publish_alarms();

@@ -70,9 +70,16 @@ pub fn execute_read_only(
     options: ReadOptions,
     is_canceled: impl Fn() -> bool,
 ) -> Result<pb::TxnResponse, ApplyError> {
+    with_current_view(kv, |view| read_at(kv, view, r, options, &is_canceled))
+}
+
+fn with_current_view<T>(
+    kv: &KvReader,
+    read: impl Fn(&View) -> Result<T, ApplyError>,
+) -> Result<T, ApplyError> {
     loop {
         let view = kv.view(0).map_err(kv_error)?;
-        match read_at(kv, &view, r, options, &is_canceled) {
+        match read(&view) {
             // The revision of the view has been compacted. The client did not request a specific revision, so read a
             // newer one.
             Err(ApplyError::Compacted) if view.revision() < kv.compact_revision() => {}
@@ -109,6 +116,30 @@ pub fn possible_reads(r: &pb::TxnRequest) -> Vec<RangeQuery> {
         }
     }
     reads
+}
+
+/// Returns whether a range of a txn names a revision, in any branch.
+#[must_use]
+pub fn names_revision(r: &pb::TxnRequest) -> bool {
+    crate::permission::has_op(r, |op| matches!(op, Op::RequestRange(range) if range.revision != 0))
+}
+
+/// Checks the revisions of the ranges that a txn would read if it ran now.
+pub fn check_revisions(kv: &KvReader, r: &pb::TxnRequest) -> Result<(), ApplyError> {
+    with_current_view(kv, |view| check_revisions_at(view, r, kv.compact_revision()))
+}
+
+fn check_revisions_at(view: &View, r: &pb::TxnRequest, compact_revision: i64) -> Result<(), ApplyError> {
+    let mut succeeded = true;
+    for compare in &r.compare {
+        succeeded =
+            succeeded && compare_holds(compare, view.range(&compare_query(compare)).map_err(kv_error)?.kvs)?;
+    }
+    branch(r, succeeded).iter().try_for_each(|op| match &op.request {
+        Some(Op::RequestRange(range)) => check_revision(range.revision, view.revision(), compact_revision),
+        Some(Op::RequestTxn(nested)) => check_revisions_at(view, nested, compact_revision),
+        _ => Ok(()),
+    })
 }
 
 /// Returns whether the index contains the target of a compare, so that no record has to be read.

@@ -3,6 +3,7 @@
 
 pub mod discovery;
 mod dns;
+mod emulation;
 mod env;
 mod founding;
 pub mod join;
@@ -136,11 +137,13 @@ impl Files {
         let joined = join::find(config, dialer).await?;
         if let Some(cluster) = &joined {
             old_peers::refuse(&cluster.members, config, dialer).await?;
+            emulation::check_join(&cluster.members, config, dialer).await?;
         }
         // The directories are checked first, so that a member that cannot write them does not register with the
         // discovery service.
         prepare_dirs(&self.disk, config)?;
-        self.create(&*discovery::complete(config, dialer).await?, joined)
+        let new = self.create(&*discovery::complete(config, dialer).await?, joined)?;
+        emulation::follow_peers(new, config, dialer).await
     }
 
     /// Like [`Files::first_start`], with `--auto-bootstrap`. Answers other members on `listeners` while it waits.
@@ -186,7 +189,7 @@ impl Files {
             return Ok(self.restart(config, dialer).await?);
         };
         prepare_dirs(&self.disk, config)?;
-        Ok(self.create_as(config, start, remotes)?)
+        Ok(emulation::follow_peers(self.create_as(config, start, remotes)?, config, dialer).await?)
     }
 
     /// Restores the member from its files.
@@ -201,11 +204,11 @@ impl Files {
             );
         }
         prepare_dirs(&self.disk, config)?;
-        let restored = match self.open(config) {
+        let restored = match self.open(config, dialer).await {
             // The first start was interrupted, so the members must be discovered again.
             Err(Error::DataDir(DataDirError::Unseeded(_))) if discovery::is_enabled(config) => {
                 let prepared = discovery::prepare(config).await?;
-                self.open(&*discovery::complete(&prepared, dialer).await?)
+                self.open(&*discovery::complete(&prepared, dialer).await?, dialer).await
             }
             opened => opened,
         }?;
@@ -234,7 +237,7 @@ impl Files {
         Ok(RestoredMember { was_initialized: false, remotes, ..RestoredMember::new(started, config, &env) })
     }
 
-    fn open(&self, config: &Settings) -> Result<RestoredMember, Error> {
+    async fn open(&self, config: &Settings, dialer: &Dialer) -> Result<RestoredMember, Error> {
         let (env, initial) = (Env::new(config, self.waits_for_lock), initial_members(config));
         // With `--auto-bootstrap`, only the files tell whether the member has founded or joined.
         let has_joined =
@@ -244,8 +247,14 @@ impl Files {
             initial_members: is_new.then(|| initial.as_deref().unwrap_or_default()),
             force_new_cluster: config.force_new_cluster,
             repairs: config.auto_repair && !config.force_new_cluster,
+            drops_v2_keys: config.drop_v2_keys,
+            names_release: config.emulated_release().is_some(),
         };
-        match (self.dir.restart(&env, options), initial) {
+        let judged = self.dir.begin_restart(&env, options)?;
+        if let Some(store) = judged.switched_store() {
+            emulation::check_switch(store, config, dialer).await?;
+        }
+        match (self.dir.finish_restart(&env, options, judged), initial) {
             // A restart only needs a valid `--initial-cluster` if the first start was interrupted.
             (Err(DataDirError::Unseeded(_)), Err(invalid)) => Err(invalid),
             (started, _) => Ok(RestoredMember::new(started?, config, &env)),
@@ -436,7 +445,11 @@ pub(crate) mod tests {
         let config = &Settings::from(config.clone());
         let files = Files::new(disk, config, false);
         prepare_dirs(disk, config)?;
-        if files.exist() { files.open(config) } else { files.create(config, joined) }
+        if !files.exist() {
+            return files.create(config, joined);
+        }
+        futures_util::FutureExt::now_or_never(files.open(config, &Dialer::new(config).unwrap()))
+            .expect("no request")
     }
 
     fn config(cluster: &str, token: &str) -> Config {

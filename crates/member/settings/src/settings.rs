@@ -2,7 +2,7 @@
 
 use std::ops::{Deref, DerefMut};
 
-use super::Config;
+use super::{Config, EmulatedVersion};
 
 /// The exported [`Config`], which cannot get new fields, and all other settings.
 ///
@@ -17,6 +17,10 @@ pub struct Settings {
     pub avoid_leadership: bool,
     /// Whether clients and the leadership move away from a member whose disk, links or process fail.
     pub avoid_sick_members: bool,
+    /// Whether the first start on the data of Go etcd may drop keys of the v2 API.
+    pub drop_v2_keys: bool,
+    /// The patch number of the emulated version, or 0 if none is named.
+    pub emulated_patch: u32,
     /// The file that lists the wanted members, or empty.
     pub members_file: String,
     /// Limits on the space of prefixes, as lists of `PATTERN=LIMIT`.
@@ -39,6 +43,8 @@ impl From<Config> for Settings {
             auto_bootstrap: false,
             avoid_leadership: false,
             avoid_sick_members: true,
+            drop_v2_keys: false,
+            emulated_patch: 0,
             members_file: String::new(),
             prefix_quota: Vec::new(),
             rescue_file: String::new(),
@@ -50,6 +56,16 @@ impl From<Config> for Settings {
 }
 
 impl Settings {
+    /// Returns the release whose checks apply to txns, if one is named.
+    pub fn emulated_release(&self) -> Option<golang::Release> {
+        let minor = match self.emulated_version {
+            EmulatedVersion::V3_5 => 5,
+            EmulatedVersion::V3_6 => 6,
+            EmulatedVersion::V3_7 => 7,
+        };
+        (self.emulated_patch > 0).then_some(golang::Release { minor, patch: self.emulated_patch })
+    }
+
     /// Returns whether a new cluster starts with authentication.
     pub fn has_root_password(&self) -> bool {
         !self.root_password.is_empty() || !self.root_password_file.is_empty()

@@ -30,7 +30,7 @@ pub(super) fn assign(draft: &mut Draft, flag: &Flag, text: &str) -> Result<(), S
         Field::Urls(_) if text.is_empty() => {}
         Field::Urls(at) => *at(draft) = Url::parse_list(text)?,
         Field::Gates => draft.config.features.set(text)?,
-        Field::Emulated => draft.emulated_version = Some(parse_emulated_version(text)?),
+        Field::Emulated => set_emulated_version(draft, text)?,
         Field::Ignored => {}
     }
     Ok(())
@@ -67,11 +67,14 @@ pub(super) fn origins(text: &str) -> Result<Vec<String>, String> {
     Ok(Url::parse_list(text)?.iter().map(ToString::to_string).collect())
 }
 
-pub(super) fn parse_emulated_version(text: &str) -> Result<EmulatedVersion, String> {
-    match text.strip_suffix(".0").unwrap_or(text) {
-        "3.5" => Ok(EmulatedVersion::V3_5),
-        "3.6" => Ok(EmulatedVersion::V3_6),
-        "3.7" => Ok(EmulatedVersion::V3_7),
-        _ => Err("must be 3.5, 3.6 or 3.7".into()),
-    }
+pub(super) fn set_emulated_version(draft: &mut Draft, text: &str) -> Result<(), String> {
+    let release = golang::Release::parse(text).or_else(|| golang::Release::parse(&format!("{text}.0")));
+    draft.emulated_version = Some(match release.map(|release| release.minor) {
+        Some(5) => EmulatedVersion::V3_5,
+        Some(6) => EmulatedVersion::V3_6,
+        Some(7) => EmulatedVersion::V3_7,
+        _ => return Err("must be 3.5, 3.6 or 3.7, or one of their releases, such as 3.5.16".into()),
+    });
+    draft.config.emulated_patch = release.map_or(0, |release| release.patch);
+    Ok(())
 }

@@ -128,6 +128,8 @@ fn derive_settings(parsed: &mut Parsed, from_file: bool) {
     c.replace_zeros();
     c.metrics = if d.metrics == "extensive" { Metrics::Extensive } else { Metrics::Basic };
     c.emulated_version = d.emulated_version.unwrap_or_default();
+    let skips_check = |stage| matches!(stage, "write-only-skip-check" | "write-only-drop-data" | "gone");
+    d.config.drop_v2_keys = d.removed.v2_deprecation.split(',').any(skips_check);
 }
 
 /// Lets a member with data start with values that etcd 3.4 to 3.6 accepted.

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::fmt::Display;
 
-use super::assign::{origins, parse_emulated_version, set};
+use super::assign::{origins, set, set_emulated_version};
 use super::check::{self, Problem};
 use super::file_keys::{self, Key};
 use super::flags::{Draft, Field, Flag, Status};
@@ -261,7 +261,7 @@ fn put(draft: &mut Draft, flag: &Flag, node: &Node) -> Result<(), String> {
                 pairs(node).ok_or_else(|| must_be(r#"a string or a list, such as ["/tenants/*/=25%"]"#))?
         }
         Field::Gates => draft.config.features.set(text()?).map_err(invalid)?,
-        Field::Emulated => draft.emulated_version = Some(parse_emulated_version(text()?).map_err(invalid)?),
+        Field::Emulated => set_emulated_version(draft, text()?).map_err(invalid)?,
         Field::Set(_) | Field::Origins(_) | Field::Urls(_) if text()?.is_empty() => {}
         Field::Set(at) => *at(draft) = set(text()?),
         Field::Origins(at) => *at(draft) = origins(text()?).map_err(invalid)?,

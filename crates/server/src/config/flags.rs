@@ -187,7 +187,12 @@ impl Flag {
             Field::List(at) | Field::Pairs(at) | Field::Set(at) | Field::Origins(at) => at(draft).join(","),
             Field::Urls(at) => at(draft).iter().map(ToString::to_string).collect::<Vec<_>>().join(","),
             Field::Gates => draft.config.features.to_string(),
-            Field::Emulated => draft.emulated_version.unwrap_or_default().to_string(),
+            Field::Emulated => {
+                match (draft.emulated_version.unwrap_or_default(), draft.config.emulated_patch) {
+                    (version, 0) => version.to_string(),
+                    (version, patch) => format!("{version}.{patch}"),
+                }
+            }
             Field::Ignored => String::new(),
         }
     }

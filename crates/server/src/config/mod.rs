@@ -88,6 +88,10 @@ pub fn load(
         settings.log_lines.push(log::line!(Warn, logger: "",
             "the root password has no effect in this program; run 'etcdctl user add root' and 'etcdctl auth enable'"));
     }
+    if std::mem::take(&mut settings.drop_v2_keys) {
+        settings.log_lines.push(log::line!(Warn, logger: "",
+            "--v2-deprecation has no effect in this program; to drop keys of the v2 API, start etcd once with it"));
+    }
     settings.into_exported().ok_or_else(|| {
         Exit::invalid_config(
             "this program supports only the settings in `Config`; remove newer ones, or run etcd",

@@ -174,9 +174,7 @@ impl Parsed {
                     "--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8.".to_string()
                 }
                 ("v2-deprecation", _) => {
-                    "--v2-deprecation is deprecated and scheduled for removal in v3.8. The \
-                     default value is enforced, ignoring user input."
-                        .to_string()
+                    "--v2-deprecation is deprecated and scheduled for removal in v3.8.".to_string()
                 }
                 (_, Some(Status::Old(new_name))) => format!(
                     "--{name} is deprecated in 3.6 and was decommissioned in 3.7; it is still accepted here. Use '{new_name}' instead."
@@ -192,8 +190,7 @@ impl Parsed {
     /// Warns about flags and feature gates that are set but have no effect.
     pub fn warn_without_effect(&mut self) {
         let mut warn = |text: String| self.log_lines.push(log::line!(Warn, logger: "", text));
-        // `--v2-deprecation` has the warning of etcd.
-        for flag in flags_list::FLAGS.iter().filter(|flag| flag.name != "v2-deprecation") {
+        for flag in flags_list::FLAGS {
             let Status::NoEffect(reason) = flag.status else { continue };
             let is_given =
                 self.given.iter().any(|name| name.trim_start_matches("experimental-") == flag.name);

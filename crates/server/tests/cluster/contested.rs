@@ -14,7 +14,7 @@ const BALSA: usize = 2;
 fn start() -> Cluster {
     let go = go_etcd_3_5_1();
     let mut cluster = Cluster::unstarted(&[&go.etcd, &go.etcd, &balsa()], &["--bcrypt-cost=4"]);
-    cluster.members[BALSA].variables.push(("ETCD_EMULATED_VERSION".into(), "3.5".into()));
+    switch(&mut cluster, BALSA, "3.5.1");
     (0..3).for_each(|at| cluster.spawn(at));
     (0..3).for_each(|at| cluster.wait(at));
     cluster.move_leader(0);
@@ -22,7 +22,20 @@ fn start() -> Cluster {
     cluster
 }
 
-/// The user `app` may write the key `k`, but not read it.
+/// Lets a member run Balsa from its next start.
+fn switch(cluster: &mut Cluster, at: usize, emulated: &str) {
+    cluster.members[at].program = balsa();
+    cluster.members[at].variables = vec![("ETCD_EMULATED_VERSION".into(), emulated.into())];
+}
+
+/// Starts a member, which must exit and ask for the emulated `release`.
+fn assert_asks_for(cluster: &mut Cluster, at: usize, release: &str) {
+    cluster.spawn(at);
+    assert_eq!(cluster.wait_exit(at), Some(1));
+    assert!(cluster.log(at).contains(&format!("--emulated-version={release}")), "{}", cluster.log(at));
+}
+
+/// The user `app` may write the key `k`, but not read it, and may read `r`.
 fn enable_auth(cluster: &Cluster) {
     for command in [
         "user add root:p",
@@ -30,6 +43,7 @@ fn enable_auth(cluster: &Cluster) {
         "user add app:p",
         "role add app",
         "role grant-permission app write k",
+        "role grant-permission app read r",
         "user grant-role app app",
         "auth enable",
     ] {
@@ -43,6 +57,14 @@ fn txn(op: Op) -> pb::TxnRequest {
 
 fn put(key: &'static str, prev_kv: bool) -> pb::TxnRequest {
     txn(Op::RequestPut(pb::PutRequest { key: key.into(), value: "v".into(), prev_kv, ..Default::default() }))
+}
+
+/// Other members of Go etcd skip the get, and so its checks.
+fn put_and_get(key: &'static str, revision: i64) -> pb::TxnRequest {
+    let mut request =
+        txn(Op::RequestRange(pb::RangeRequest { key: key.into(), revision, ..Default::default() }));
+    request.success.extend(put("k", false).success);
+    request
 }
 
 /// Sends a txn as `app`, and returns the text of its error.
@@ -67,36 +89,67 @@ fn keys(cluster: &Cluster, at: usize) -> String {
 fn txn_that_balsa_refuses_is_not_executed_by_go() {
     let cluster = start();
     let denied = Err("etcdserver: permission denied".to_owned());
-    for request in [put("k", true), txn(Op::RequestTxn(put("other", false)))] {
+    for request in [put("k", true), txn(Op::RequestTxn(put("other", false))), put_and_get("other", 0)] {
         assert_eq!(send(&cluster, BALSA, &request), denied);
     }
+    assert!(send(&cluster, BALSA, &put_and_get("r", 99)).is_err_and(|text| text.contains("future revision")));
     assert_eq!(send(&cluster, 0, &put("other", false)), denied);
-    // A read that only Go permits changes nothing, so Balsa goes on.
     let read = txn(Op::RequestRange(pb::RangeRequest { key: "k".into(), ..Default::default() }));
     assert_eq!(send(&cluster, 0, &txn(Op::RequestTxn(read))), Ok(()));
     assert_eq!([0, BALSA].map(|at| keys(&cluster, at)), ["", ""]);
 
     assert_eq!(send(&cluster, BALSA, &txn(Op::RequestTxn(put("k", false)))), Ok(()));
     assert_eq!([0, BALSA].map(|at| keys(&cluster, at)), ["k", "k"]);
+    let unused_branch = pb::TxnRequest { failure: put_and_get("r", 99).success, ..put("k", false) };
+    assert_eq!(send(&cluster, BALSA, &unused_branch), Ok(()));
 }
 
 #[test]
 #[ignore = "external: Go etcd"]
-fn balsa_stops_before_a_txn_that_go_executes_and_a_rollback_loses_nothing() {
+fn balsa_executes_what_the_emulated_release_executes_also_after_a_crash_without_the_flag() {
     let mut cluster = start();
     assert_eq!(send(&cluster, 0, &put("k", true)), Ok(()));
-    cluster.wait_log(BALSA, "stopped before a transaction");
-    assert_eq!(cluster.wait_exit(BALSA), Some(1));
-    cluster.spawn(BALSA);
-    assert_eq!(cluster.wait_exit(BALSA), Some(1));
+    assert_eq!(keys(&cluster, BALSA), "k");
 
-    for program in [go_etcd_3_5_1().etcd.clone(), balsa()] {
+    cluster.kill(BALSA);
+    assert_eq!(send(&cluster, 0, &txn(Op::RequestTxn(put("other", false)))), Ok(()));
+    switch(&mut cluster, BALSA, "3.5");
+    for program in [balsa(), go_etcd_3_5_1().etcd.clone()] {
         cluster.members[BALSA].program = program;
-        cluster.spawn(BALSA);
-        cluster.wait(BALSA);
-        assert_eq!(keys(&cluster, BALSA), "k");
+        cluster.restart(BALSA);
+        assert_eq!(keys(&cluster, BALSA), "k\n\nother");
         cluster.stop(BALSA);
     }
+}
+
+#[test]
+#[ignore = "external: Go etcd"]
+fn wrong_release_stops_a_switch_and_a_new_voter_but_no_member_that_has_run() {
+    let mut cluster = start();
+    cluster.stop(1);
+    let database = cluster.members[1].data_dir.join("member/snap/db");
+    let before = std::fs::read(&database).unwrap();
+    switch(&mut cluster, 1, "3.5");
+    assert_asks_for(&mut cluster, 1, "3.5.1,");
+    assert!(std::fs::read(&database).unwrap() == before);
+    switch(&mut cluster, 1, "3.5.1");
+    cluster.restart(1);
+
+    let new = cluster.add(&balsa());
+    let url = format!("--peer-urls={}", cluster.members[new].peer_url());
+    eventually("the new member", || {
+        cluster.ctl_of(&[0], &["--user=root:p", "member", "add", "m4", &url]).code == Some(0)
+    });
+    (0..3).for_each(|at| drop(keys(&cluster, at)));
+    switch(&mut cluster, new, "3.5");
+    assert_asks_for(&mut cluster, new, "3.5.1,");
+
+    cluster.stop(1);
+    switch(&mut cluster, 1, "3.5.33");
+    cluster.restart(1);
+    assert_eq!(send(&cluster, 0, &put("k", true)), Ok(()));
+    cluster.wait_log(1, "refused a transaction that Go etcd before 3.5.30");
+    assert!(cluster.is_running(1));
 }
 
 #[test]
@@ -107,18 +160,21 @@ fn only_member_keeps_a_txn_that_go_has_acknowledged_just_before_it_was_killed() 
     let mut cluster = Cluster::start(&[&go.etcd], &["--bcrypt-cost=4", "--backend-batch-interval=1h"]);
     enable_auth(&cluster);
     assert_eq!(send(&cluster, 0, &put("k", true)), Ok(()));
+    let status = cluster::http::Request::new("POST", "/v3/maintenance/status")
+        .send(cluster.members[0].ports.client, b"{}");
+    let status: serde_json::Value = serde_json::from_slice(&status.unwrap().body).unwrap();
+    let index: u64 = status["raftIndex"].as_str().unwrap().parse().unwrap();
     cluster.kill(0);
 
     cluster.members[0].flags.retain(|flag| !flag.starts_with("--backend-batch-interval"));
-    cluster.members[0].variables.push(("ETCD_EMULATED_VERSION".into(), "3.5".into()));
-    cluster.members[0].program = balsa();
-    for _ in 0..2 {
-        cluster.spawn(0);
-        assert_eq!(cluster.wait_exit(0), Some(1));
-    }
-    assert!(cluster.log(0).contains("Go etcd was killed"));
+    // Release 0.1.3 leaves such a marker when it stops before an entry.
+    let marker = cluster.members[0].data_dir.join(format!("member/data.contested.{index:x}"));
+    std::fs::write(marker, "").unwrap();
+    switch(&mut cluster, 0, "3.5");
+    assert_asks_for(&mut cluster, 0, "3.5.16");
 
-    for program in [go.etcd.clone(), balsa()] {
+    switch(&mut cluster, 0, "3.5.1");
+    for program in [balsa(), go.etcd.clone()] {
         cluster.members[0].program = program;
         cluster.restart(0);
         assert_eq!(keys(&cluster, 0), "k");
@@ -184,4 +240,50 @@ fn backup_begins_a_new_timeline_only_after_a_txn_that_a_restore_would_refuse() {
     }
     cluster.restart(0);
     wait_for_export("revision 3 of timeline 2 with a warning");
+}
+
+#[test]
+#[ignore = "external: Go etcd"]
+fn backup_follows_a_release_that_was_chosen_after_its_base() {
+    let mut cluster = start();
+    let url = format!("file://{}/backup", cluster.dir.path().display());
+    let snapshot = format!("{}/exported.db", cluster.dir.path().display());
+    let exported_revision = || {
+        let _ = std::fs::remove_file(&snapshot);
+        let etcdutl = ::cluster::reference::etcdutl(etcdctl());
+        let printed = run(&etcdutl, &["backup", "export", &url, &snapshot, "--write-out=json"], "");
+        serde_json::from_slice::<serde_json::Value>(&printed.out).ok()?["revision"].as_i64()
+    };
+    let flags = [&format!("--backup-url={url}"), "--backup-unencrypted", "--backup-interval=100ms"];
+    cluster.members[BALSA].flags.extend(flags.map(String::from));
+    for release in ["3.5.33", "3.5.1"] {
+        cluster.stop(BALSA);
+        switch(&mut cluster, BALSA, release);
+        cluster.restart(BALSA);
+        eventually("a base", || exported_revision() == Some(1));
+    }
+
+    assert_eq!(send(&cluster, 0, &put("k", true)), Ok(()));
+    eventually("the txn is restored", || exported_revision() == Some(2));
+}
+
+#[test]
+#[ignore = "external: Go etcd"]
+fn member_that_joins_after_the_switch_gives_old_entries_their_old_results() {
+    let mut cluster = Cluster::start(&[&go_etcd_3_5_1().etcd], &["--bcrypt-cost=4"]);
+    enable_auth(&cluster);
+    assert_eq!(send(&cluster, 0, &put("k", true)), Ok(()));
+    for emulated in ["3.5.1", "3.7"] {
+        cluster.stop(0);
+        switch(&mut cluster, 0, emulated);
+        cluster.restart(0);
+    }
+    let version = || cluster::http_get(cluster.members[0].ports.client, "/version").unwrap_or_default();
+    eventually("the cluster version rises", || version().contains(r#""etcdcluster":"3.7.0""#));
+
+    let new = cluster.add(&balsa());
+    let url = format!("--peer-urls={}", cluster.members[new].peer_url());
+    cluster.ctl(0, &["--user=root:p", "member", "add", "m2", &url]);
+    cluster.restart(new);
+    assert_eq!(keys(&cluster, new), "k");
 }

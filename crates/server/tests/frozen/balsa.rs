@@ -113,6 +113,8 @@ functions! {
     Builder::peer_url(this: Builder, url: &str) -> Builder;
     Builder::initial_cluster(this: Builder, members: &str) -> Builder;
     Builder::join(this: Builder, members: &str) -> Builder;
+    Builder::drop_v2_keys(this: Builder, drops: bool) -> Builder;
+    Builder::emulated_patch(this: Builder, patch: u32) -> Builder;
     Builder::avoid_leadership(this: Builder, avoids: bool) -> Builder;
     Builder::prefix_quota(this: Builder, limits: &str) -> Builder;
     Builder::configure(this: Builder, change: impl FnOnce(&mut Config)) -> Builder;

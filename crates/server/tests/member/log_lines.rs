@@ -140,7 +140,7 @@ fn start_logs_a_repaired_wal_and_the_end_of_an_interrupted_compaction() {
 
 #[test]
 #[ignore = "external: Go etcd"]
-fn keys_of_the_v2_api_in_the_log_or_in_a_snapshot_cause_a_warning() {
+fn keys_of_the_v2_api_in_the_log_or_in_a_snapshot_are_dropped_only_on_request() {
     let go = go_etcd_3_5_1();
     for (snapshot_count, writes_key) in [(1000, true), (1, true), (1, false)] {
         let dir = tempfile::tempdir().expect("temporary directory");
@@ -156,7 +156,25 @@ fn keys_of_the_v2_api_in_the_log_or_in_a_snapshot_cause_a_warning() {
         }
         old.stop();
         std::fs::remove_file(data.with_extension("log")).expect("the log of Go etcd");
-        let log = Server::spawn(&data, ports, &[]).wait_log("ready to serve client requests");
+        let etcdutl = ::cluster::reference::etcdutl(etcdctl());
+        let checked = run(&etcdutl, &["check", &data.display().to_string()], "");
+        assert_eq!(String::from_utf8_lossy(&checked.out).contains("keys of the v2 API"), writes_key);
+
+        let database = || std::fs::read(data.join("member/snap/db")).expect("the database");
+        if writes_key {
+            let before = database();
+            let refused = Server::spawn(&data, ports, &[]);
+            refused.wait_log("--v2-deprecation=write-only-drop-data");
+            refused.end();
+            assert!(database() == before, "the refused start has changed the database");
+        }
+
+        let consent = writes_key.then_some(("v2-deprecation", "write-only-drop-data"));
+        let server = Server::spawn(&data, ports, consent.as_slice());
+        let log = server.wait_log("ready to serve client requests");
         assert_eq!(log.contains("dropping keys of the v2 API"), writes_key, "{log}");
+        server.signal("-TERM");
+        server.end();
+        Server::spawn(&data, ports, &[]).wait_healthy();
     }
 }

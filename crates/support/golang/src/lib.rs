@@ -1,14 +1,16 @@
 //! Text formats of etcd: quoted strings, numbers and durations as in Go's standard library, sizes as in `go-humanize`,
-//! and URLs of members. They occur in flags, logs and command output, and users' scripts depend on them.
+//! URLs of members, and releases. They occur in flags, logs and command output, and users' scripts depend on them.
 
 mod local_time;
 mod number;
+mod release;
 mod text;
 mod url;
 pub mod yaml;
 
 pub use local_time::{local_rfc3339, local_timestamp};
 pub use number::{NumberError, parse_bool, parse_duration, parse_int, parse_long_duration, parse_uint};
+pub use release::{Release, TxnChecks};
 pub use text::{
     duration, escape_json, float, hex, io_error, is_print, parse_timestamp, quote, quoted_len, size,
     timestamp, unquote,

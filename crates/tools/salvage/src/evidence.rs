@@ -28,6 +28,7 @@ pub(crate) struct Tree {
     pub index: u64,
     pub term: u64,
     pub compacted: i64,
+    pub emulation: Option<store::Emulation>,
     /// Whether a hash covers the file.
     pub is_proven: bool,
     /// Whether it looks whole, but lacks keys. See [`Traces::mark_cut_trees`].
@@ -36,8 +37,16 @@ pub(crate) struct Tree {
 
 impl Tree {
     pub fn new(file: &Arc<Wreck>, root: Root, is_proven: bool) -> Tree {
-        let mut tree =
-            Tree { file: file.clone(), root, index: 0, term: 0, compacted: 0, is_proven, is_cut: false };
+        let mut tree = Tree {
+            file: file.clone(),
+            root,
+            index: 0,
+            term: 0,
+            compacted: 0,
+            emulation: None,
+            is_proven,
+            is_cut: false,
+        };
         for (key, value) in tree.table(Bucket::Meta).0 {
             let number = value
                 .first_chunk()
@@ -45,6 +54,7 @@ impl Tree {
                 .min(keys::REVISION_MAX as u64);
             match &key[..] {
                 meta::CONSISTENT_INDEX => tree.index = number,
+                meta::EMULATION => tree.emulation = store::Emulation::parse(&value),
                 meta::TERM => tree.term = number,
                 meta::SCHEDULED_COMPACT | meta::FINISHED_COMPACT => {
                     tree.compacted = tree.compacted.max(number as i64)

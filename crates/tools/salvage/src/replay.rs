@@ -141,6 +141,10 @@ pub fn run(evidence: &Evidence, tree: Option<&Tree>, out: &Path) -> Result<Optio
     backend.commit()?;
     let _progress = progress("applying the log", 0);
     let Ok(mut store) = open_store(backend) else { return Ok(None) };
+    // An older tree, or none, lacks the later choices.
+    if let Some(emulation) = evidence.trees.iter().find_map(|tree| tree.emulation.clone()) {
+        store.set_emulation(emulation);
+    }
     let mut index = store.consistent_index();
     for entry in evidence.log.entries_after(index) {
         if entry.index.0 != index + 1 || copied.lost.are_needed_by(&entry, &store)? {

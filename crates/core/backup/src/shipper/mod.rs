@@ -73,6 +73,10 @@ pub trait Source {
     fn linearize(&mut self) -> Result<(), Error>;
     /// Returns the result of [`wal::Tail::read`].
     fn entries(&mut self, first: u64, last: Mark, bytes_max: usize) -> Result<Vec<Entry>, Error>;
+    /// Returns the releases whose checks this member has applied.
+    fn emulation(&self) -> Arc<store::Emulation> {
+        Arc::default()
+    }
     /// Returns whether a restore is sure to give the entries after `index` the results that they had on this member.
     fn is_replayable_after(&mut self, _index: u64) -> Result<bool, Error> {
         Ok(true)
@@ -412,6 +416,7 @@ impl Shipper {
             marks,
             entries,
             clock: Some(clock),
+            emulation: source.emulation().to_string(),
         };
         let name = Name::Log { timeline, number };
         let hash = archive.create(name, source.random()?, &log.encode_to_vec())?;

@@ -116,7 +116,11 @@ impl Classify for DataDirError {
             Self::Store(error) => error.classify(),
             Self::DamagedDatabase(_) => Cause::DamagedDatabase,
             Self::DamagedLog(_) => Cause::DamagedLog,
-            Self::Damaged(_) | Self::Unseeded(_) | Self::CannotForce { .. } => Cause::Other,
+            Self::Damaged(_)
+            | Self::Unseeded(_)
+            | Self::CannotForce { .. }
+            | Self::V2Keys
+            | Self::Contested(_) => Cause::Other,
         }
     }
 }

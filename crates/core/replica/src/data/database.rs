@@ -2,14 +2,13 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use backend::Backend;
 use disk::Disk;
 use raft::Index;
 
 use crate::Mutation;
-use crate::data::contested::Releases;
 use crate::data::standing::SharedStanding;
 use crate::mutation::InjectedMutation;
 
@@ -27,7 +26,6 @@ pub struct Database {
     pub(crate) options: backend::Options,
     member_name: Arc<str>,
     pub(crate) standing: Arc<SharedStanding>,
-    pub(super) releases: Arc<Mutex<Releases>>,
     pub(crate) mutation: InjectedMutation,
 }
 
@@ -40,7 +38,6 @@ impl Database {
             options,
             member_name: "NAME".into(),
             standing: Arc::default(),
-            releases: Arc::default(),
             mutation: InjectedMutation::default(),
         }
     }

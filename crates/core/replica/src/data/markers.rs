@@ -15,7 +15,7 @@ pub(super) const DAMAGED: &str = "db.needs-repair";
 const UNREADABLE: &str = "data.unreadable";
 const FOUNDER: &str = "data.founder";
 const BEGAN_EMPTY: &str = "data.began-empty";
-const COPY: &str = "data.copied";
+pub(super) const COPY: &str = "data.copied";
 const FALSE_MEMBERS: &str = "data.banned.false-members";
 // These are followed by hexadecimal numbers.
 const HISTORY: &str = "data.history.";

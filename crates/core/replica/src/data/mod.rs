@@ -7,7 +7,6 @@
 pub mod admission;
 pub mod advice;
 pub mod cause;
-mod contested;
 pub mod database;
 pub mod founding;
 mod markers;
@@ -16,4 +15,5 @@ pub mod received;
 pub mod replay;
 pub mod standing;
 pub mod start;
+mod switch;
 pub mod verdict;

@@ -8,6 +8,7 @@ mod force;
 mod judge;
 mod log;
 mod repair;
+mod restored;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,7 +19,7 @@ use store::{Member, Store};
 use thiserror::Error;
 use wal::Wal;
 
-use self::judge::Judged;
+pub use self::judge::Judged;
 use self::log::{Log, LogFiles};
 pub use self::repair::{CheckedCopy, Repair};
 use crate::files::EncodedSnapshot;
@@ -84,6 +85,8 @@ pub enum StartEvent<'a> {
     AdoptingDatabase { applied: Index, last: Index },
     /// The files of etcd 3.5 contain keys of the v2 API, which are not loaded.
     DroppingV2Keys,
+    /// Release 0.1.3 has refused a txn that a peer may have executed.
+    MayLackTxn,
 }
 
 /// The reason why the files of a member cannot be created or used.
@@ -116,6 +119,17 @@ pub enum DataDirError {
          member. If there is none, run '{salvage} --dry-run' to see what these files have"
     )]
     CannotForce { member_id: u64, reason: String, salvage: String },
+    #[error(
+        "the files have keys of the v2 API, or recent writes of such keys. Balsa would delete them, and a rollback would \
+         not bring them back: move them to v3 with Go etcd if you need them. Then start with \
+         --v2-deprecation=write-only-drop-data"
+    )]
+    V2Keys,
+    #[error(
+        "entry {0} is a transaction that only an older Go etcd executes: start with the exact release of the Go members, \
+         as in --emulated-version=3.5.16 (docs/switching.md#stricter-permissions)"
+    )]
+    Contested(u64),
 }
 
 type Result<T, E = DataDirError> = std::result::Result<T, E>;
@@ -166,6 +180,10 @@ pub struct RestartOptions<'a> {
     pub force_new_cluster: bool,
     /// Whether the caller repairs a damaged database. The start then also refuses one that it could load.
     pub repairs: bool,
+    /// Whether keys of the v2 API may be lost.
+    pub drops_v2_keys: bool,
+    /// Whether the store has an [`store::Options::emulated_release`].
+    pub names_release: bool,
 }
 
 /// How a member starts if it has no WAL yet.
@@ -298,13 +316,34 @@ impl DataDir {
     /// # Errors
     /// The files cannot be used.
     pub fn restart(&self, env: &impl StartEnv, options: RestartOptions<'_>) -> Result<StartedMember> {
+        self.finish_restart(env, options, self.begin_restart(env, options)?)
+    }
+
+    /// Makes the checks of [`DataDir::restart`]. The caller can still refuse the start, and leave the files unchanged.
+    ///
+    /// # Errors
+    /// The files cannot be used.
+    pub fn begin_restart(&self, env: &impl StartEnv, options: RestartOptions<'_>) -> Result<Judged> {
         let purpose = if options.force_new_cluster { Purpose::Force } else { Purpose::Serve };
         for finding in self.admit(purpose)? {
             env.report(StartEvent::Doubt(finding));
         }
         self.resume_repair(env)
-            .and_then(|()| self.load(env, options))
+            .and_then(|()| self.judge(env, options))
             .map_err(|error| self.with_advice(error))
+    }
+
+    /// Starts the member after [`DataDir::begin_restart`].
+    ///
+    /// # Errors
+    /// The files cannot be used.
+    pub fn finish_restart(
+        &self,
+        env: &impl StartEnv,
+        options: RestartOptions<'_>,
+        judged: Judged,
+    ) -> Result<StartedMember> {
+        self.load(env, options, judged).map_err(|error| self.with_advice(error))
     }
 
     /// Reads the files as [`DataDir::restart`] does, without changing them.
@@ -341,9 +380,13 @@ impl DataDir {
         }
     }
 
-    fn load(&self, env: &impl StartEnv, options: RestartOptions<'_>) -> Result<StartedMember> {
-        let Judged { ids, mut log, store, outdated, had_false_members, has_v2_keys } =
-            self.judge(env, options)?;
+    fn load(
+        &self,
+        env: &impl StartEnv,
+        options: RestartOptions<'_>,
+        judged: Judged,
+    ) -> Result<StartedMember> {
+        let Judged { ids, mut log, store, outdated, had_false_members, has_v2_keys, first_new, .. } = judged;
         let seed = options.initial_members.filter(|_| log.is_unseeded());
         if seed.is_some_and(|members| members.iter().all(|member| member.id != ids.member)) {
             return Err(DataDirError::Unseeded(ids.member));
@@ -377,6 +420,8 @@ impl DataDir {
         let mut log = self.log.open(log)?;
         if let Some(applied) = outdated {
             env.report(StartEvent::AdoptingSnapshot { applied, snapshot });
+            // The next start can no longer tell that Go etcd has written the log.
+            store.emulate_from(first_new);
             store.commit_at(snapshot.0, term.0)?;
             drop(store);
             let adopted = self.database.adopt_received(snapshot);
@@ -393,6 +438,12 @@ impl DataDir {
         }
         if has_v2_keys {
             env.report(StartEvent::DroppingV2Keys);
+        }
+        if self.database.has_refused_marker().map_err(|error| self.database.disk_error(error))? {
+            env.report(StartEvent::MayLackTxn);
+        }
+        if store.emulate_from(first_new) {
+            store.commit()?;
         }
         env.defragment_if_due(store.backend_mut())?;
         seed.map_or(Ok(()), |members| log.seed(members))?;
@@ -442,6 +493,7 @@ impl DataDir {
         // Until the database is locked, another process may still be writing temporary files.
         wal::snap::remove_leftovers(self.database.disk.as_ref(), &self.database.dir)?;
         let mut store = env.open_store(backend, ids)?;
+        store.emulate_from(0);
         store.commit()?;
         env.defragment_if_due(store.backend_mut())?;
         self.reset_standing(standing)?;

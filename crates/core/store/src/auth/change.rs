@@ -9,7 +9,7 @@ use bytes::Bytes;
 use proto::authpb::{self, Permission, Role, UserAddOptions};
 use proto::etcdserverpb as pb;
 
-use super::{AuthState, Identity, ROOT, perms, record};
+use super::{AuthState, Identity, ROOT, record};
 use crate::{ApplyError, HashPassword, check};
 
 /// Access to the auth state and its buckets.
@@ -156,10 +156,7 @@ impl AuthChange<'_> {
     }
 
     pub fn role_grant(&mut self, r: &pb::AuthRoleGrantPermissionRequest) -> Result<(), ApplyError> {
-        let granted = r.perm.as_ref().ok_or(ApplyError::PermissionNotGiven)?;
-        if !perms::is_grantable(granted) {
-            return Err(ApplyError::InvalidAuthManagement);
-        }
+        let granted = crate::check::check_grant(r)?;
         let mut role = Role::clone(self.state.roles.get(&r.name).ok_or(ApplyError::RoleNotFound)?);
         let permissions = &mut role.key_permission;
         // As in etcd, only the first permission with this key is compared.

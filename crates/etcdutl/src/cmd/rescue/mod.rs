@@ -41,8 +41,8 @@ fn warn_of_contested_entry(dir: &Path) {
     );
     if let Ok(Some(index)) = database.last_contested() {
         eprintln!(
-            "Warning: the member has stopped at entry {index}, which only an older Go etcd executes. Unless that has run on \
-             this directory since, the result lacks this write. See docs/switching.md#stricter-permissions."
+            "Warning: the member has stopped at entry {index}, which only an older Go etcd executes. Unless the member has \
+             run since, the result lacks this write. See docs/switching.md#stricter-permissions."
         );
     }
 }

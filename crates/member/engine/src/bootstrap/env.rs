@@ -120,6 +120,10 @@ impl StartEnv for Env<'_> {
                 "last-index" = last.0
             ),
             StartEvent::DroppingV2Keys => crate::thread::apply::warn_of_v2_keys("data directory"),
+            StartEvent::MayLackTxn => log::warning!(
+                "this member may lack a transaction that an older Go etcd has executed; run 'etcdctl endpoint hashkv --cluster \
+                 --explain'. Replace the member if it differs, and otherwise delete member/data.refused.*"
+            ),
             StartEvent::DiscardingEntries { count } => {
                 log::info!("discarding uncommitted WAL entries", "number-of-discarded-wal-entries" = count);
             }
@@ -197,6 +201,7 @@ fn store_options(config: &Settings, ids: Ids) -> store::Options {
             .unwrap_or_default(),
         txn_response_bytes: crate::resources::Budgets::new(config).txn_response,
         emulated_version: own_version(config),
+        emulated_release: config.emulated_release(),
         lease_checkpoint_persist: config.features.lease_checkpoint_persist,
         learners_max: usize::try_from(config.max_learners).unwrap_or(0),
         token_kind: if config.auth_token.starts_with("simple") {

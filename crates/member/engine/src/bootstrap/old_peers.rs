@@ -17,10 +17,7 @@ pub(super) async fn refuse(
     config: &Config,
     dialer: &Dialer,
 ) -> Result<(), Error> {
-    // This member does not serve its own URLs yet.
-    let own: Vec<String> = config.advertise_peer_urls.iter().map(ToString::to_string).collect();
-    let members: Vec<&Member> =
-        members.into_iter().filter(|member| !member.peer_urls.iter().any(|url| own.contains(url))).collect();
+    let members = others(members, config);
     let asked = members
         .iter()
         .map(|member| rpc_client::versions(dialer, &member.peer_urls, config.request_timeout()));
@@ -37,6 +34,12 @@ pub(super) async fn refuse(
         }
     }
     Ok(())
+}
+
+/// Leaves out this member, which does not serve its own URLs yet.
+pub(super) fn others<'a>(members: impl IntoIterator<Item = &'a Member>, config: &Config) -> Vec<&'a Member> {
+    let own: Vec<String> = config.advertise_peer_urls.iter().map(ToString::to_string).collect();
+    members.into_iter().filter(|member| !member.peer_urls.iter().any(|url| own.contains(url))).collect()
 }
 
 #[cfg(test)]

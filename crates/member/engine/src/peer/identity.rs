@@ -204,19 +204,7 @@ impl Peers {
     pub fn add_sender(&self, headers: &HeaderMap) {
         if let Some((from, urls)) = sender_of(headers) {
             self.add_remote(from, &urls);
-            if self.0.table.read().contains_key(&from) {
-                self.note_release(
-                    from,
-                    header_str(headers, "user-agent").starts_with("Go-http-client"),
-                    headers,
-                );
-            }
         }
-    }
-
-    /// Records the version in the headers of a Go peer. That of Balsa may be emulated.
-    pub(super) fn note_release(&self, peer: MemberId, is_go: bool, headers: &HeaderMap) {
-        self.0.deps.files.database.note_release(peer.0, is_go.then(|| header_str(headers, SERVER_VERSION)));
     }
 
     /// Notes the sender of a request for a stream that this member has refused. It may belong to another cluster.

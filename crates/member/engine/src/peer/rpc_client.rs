@@ -225,6 +225,32 @@ pub async fn versions(dialer: &Dialer, urls: &[String], timeout: Duration) -> Re
     PeerRequest::get(dialer, "/version").send_any(urls, timeout, decode_json).await
 }
 
+/// Requests the release whose checks a member applies to txns.
+pub async fn release(
+    dialer: &Dialer,
+    urls: &[String],
+    timeout: Duration,
+) -> Result<golang::Release, RequestError> {
+    let decode = |response: &http::Response<Bytes>| {
+        let emulated = super::identity::header_str(response.headers(), golang::Release::HEADER);
+        golang::Release::parse(emulated)
+            .or_else(|| golang::Release::parse(&decode_json::<Versions>(response)?.server))
+    };
+    PeerRequest::get(dialer, "/version").send_any(urls, timeout, decode).await
+}
+
+/// Requests the releases that a member has emulated. Fails if there are none.
+pub async fn emulation(
+    dialer: &Dialer,
+    urls: &[String],
+    timeout: Duration,
+) -> Result<store::Emulation, RequestError> {
+    let decode = |response: &http::Response<Bytes>| {
+        store::Emulation::parse(response.headers().get(store::Emulation::HEADER)?.as_bytes())
+    };
+    PeerRequest::get(dialer, "/version").send_any(urls, timeout, decode).await
+}
+
 /// Requests whether the cluster is being downgraded.
 pub async fn downgrade_enabled(
     dialer: &Dialer,

@@ -153,7 +153,6 @@ async fn dial(peers: &Peers, peer: &Peer, kind: Kind, url: &str) -> Result<Incom
         StatusCode::OK => {
             peer.set_reached(url, response.extensions().get().copied());
             let incarnation = identity::header_str(response.headers(), identity::INCARNATION);
-            peers.note_release(remote, incarnation.is_empty(), response.headers());
             if peer.observe(&"", |contact, now| contact.stream_opened(incarnation, now)) {
                 log::warning!(
                     "a peer that refused connections was running; elections wait for the election timeout for now",

@@ -249,6 +249,13 @@ impl Apply {
             EntryOutcome::Request(outcome) => {
                 self.stats.count_changes(outcome);
                 self.stats.observe_apply(&entry.data, outcome.result.is_ok(), took);
+                if outcome.is_contested && self.applier.store().reader().admits_older_members() {
+                    log::warning!(
+                        "refused a transaction that Go etcd before 3.5.30 or 3.6.11 may have executed; if such a release \
+                         has served it, this member lacks a write. See docs/switching.md#stricter-permissions",
+                        "index" = entry.index.0
+                    );
+                }
                 outcome.result.as_ref().err()
             }
             EntryOutcome::ConfChange(outcome) => {

@@ -233,5 +233,17 @@ pub fn version(member: &Member, method: &Method) -> Response<Body> {
         cluster.map_or_else(|| "not_decided".to_owned(), |v| v.to_string()),
         storage.map_or_else(|| "unknown".to_owned(), |v| v.to_string()),
     );
-    typed_response(StatusCode::OK, "application/json", body)
+    let mut response = typed_response(StatusCode::OK, "application/json", body);
+    let emulation = member.store().emulation();
+    let release = emulation.latest().map(|release| release.to_string()).unwrap_or_default();
+    for (name, text) in
+        [(golang::Release::HEADER, release), (store::Emulation::HEADER, emulation.to_string())]
+    {
+        if !text.is_empty()
+            && let Ok(value) = text.try_into()
+        {
+            response.headers_mut().insert(name, value);
+        }
+    }
+    response
 }

@@ -18,6 +18,9 @@ macro_rules! proposed {
         $(#[$doc])*
         pub async fn $name(call: Call, request: pb::$request) -> Result<pb::$response, Status> {
             let auth_info = call.auth_info().await?;
+            if changes_auth(Field::$field) {
+                call.check_for_older_members(&auth_info, |permission| permission.admin()).await?;
+            }
             let before = call.member.store().auth();
             match call.member.propose_in(&call.span, &auth_info, Field::$field, &request).await {
                 Ok(Response::$variant(mut response)) => {
@@ -62,8 +65,8 @@ proposed! {
     role_list(AuthRoleListRequest) -> AuthRoleListResponse = RoleList, AuthRoleList;
     /// Auth/RoleDelete.
     role_delete(AuthRoleDeleteRequest) -> AuthRoleDeleteResponse = RoleDelete, AuthRoleDelete;
-    /// Auth/RoleGrantPermission.
-    role_grant_permission(AuthRoleGrantPermissionRequest) -> AuthRoleGrantPermissionResponse
+    /// Proposes a checked Auth/RoleGrantPermission.
+    propose_grant(AuthRoleGrantPermissionRequest) -> AuthRoleGrantPermissionResponse
         = RoleGrantPermission, AuthRoleGrantPermission;
     /// Auth/RoleRevokePermission.
     role_revoke_permission(AuthRoleRevokePermissionRequest) -> AuthRoleRevokePermissionResponse
@@ -73,6 +76,25 @@ proposed! {
     /// Proposes an Auth/UserChangePassword with a hashed password.
     propose_password(AuthUserChangePasswordRequest) -> AuthUserChangePasswordResponse
         = UserChangePassword, AuthUserChangePassword;
+}
+
+fn changes_auth(field: Field) -> bool {
+    !matches!(field, Field::AuthStatus | Field::UserGet | Field::UserList | Field::RoleGet | Field::RoleList)
+}
+
+/// Auth/RoleGrantPermission.
+pub async fn role_grant_permission(
+    call: Call,
+    request: pb::AuthRoleGrantPermissionRequest,
+) -> Result<pb::AuthRoleGrantPermissionResponse, Status> {
+    // Go etcd up to 3.5.7 would store an invalid range.
+    if call.member.store().admits_older_members()
+        && let Err(error) = store::check::check_grant(&request)
+    {
+        call.require_admin().await?;
+        return Err(error).or_status();
+    }
+    propose_grant(call, request).await
 }
 
 /// Auth/RoleAdd.

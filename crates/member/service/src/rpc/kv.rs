@@ -289,6 +289,7 @@ pub async fn put(call: Call, request: pb::PutRequest) -> Result<Message, Status>
         let reads = || vec![RangeQuery::key(request.key.clone())];
         call.check_reads_of_write(reads, &auth_info, |permission| permission.put(&request)).await?;
     }
+    call.check_for_older_members(&auth_info, |permission| permission.put(&request)).await?;
     match call.write(&span, &auth_info, Field::Put, &request, 0).await? {
         Response::Put(mut response) => {
             call.meter.count_keys(1);
@@ -314,6 +315,7 @@ pub async fn delete_range(call: Call, request: pb::DeleteRangeRequest) -> Result
         let reads = || vec![RangeQuery::range(request.key.clone(), request.range_end.clone())];
         call.check_reads_of_write(reads, &auth_info, check).await?;
     }
+    call.check_for_older_members(&auth_info, |permission| permission.delete_range(&request)).await?;
     let is_long = footprint::is_long(call.member.store().kv(), &request.key, &request.range_end);
     match call.write(&span, &auth_info, Field::DeleteRange, &request, is_long.into()).await? {
         Response::DeleteRange(mut response) => {
@@ -456,11 +458,8 @@ pub async fn run_txn(
         .await?;
     let reads = || store::txn::possible_reads(request);
     call.check_reads_of_write(reads, auth_info, |permission| permission.txn(request)).await?;
-    if check_uncontested(member, auth_info, request).is_err() {
-        // This member may not have applied the latest permissions.
-        member.linearize().await?;
-        check_uncontested(member, auth_info, request).or_status()?;
-    }
+    call.check_for_older_members(auth_info, |permission| permission.txn(request)).await?;
+    call.check_revisions_for_older_members(request).await?;
     let long_ranges = footprint::long_ranges(member.store().kv(), request);
     match call.write(span, auth_info, Field::Txn, request, long_ranges).await? {
         Response::Txn(mut response) => {
@@ -470,18 +469,6 @@ pub async fn run_txn(
         }
         _ => Err(status::UNEXPECTED_RESULT),
     }
-}
-
-/// Keeps a Txn out of the log if Balsa would refuse it, but a member of an older Go etcd could execute it.
-fn check_uncontested(
-    member: &Member,
-    auth_info: &AuthInfo,
-    request: &pb::TxnRequest,
-) -> Result<(), ApplyError> {
-    member.store().check(auth_info.identity(), |permission| {
-        let may_be_mixed = member.store().members().cluster_version < Some(store::Version::V3_7);
-        if may_be_mixed { permission.uncontested(request) } else { Ok(()) }
-    })
 }
 
 /// Checks that a write fits into the quota. Otherwise raises the NOSPACE alarm, which blocks the writes of all clients.

@@ -42,6 +42,7 @@ pub async fn grant(call: Call, mut request: pb::LeaseGrantRequest) -> Result<pb:
 pub async fn revoke(call: Call, request: pb::LeaseRevokeRequest) -> Result<pb::LeaseRevokeResponse, Status> {
     let span = call.span.child(&request);
     let auth_info = call.user().await?;
+    call.check_for_older_members(&auth_info, |permission| permission.lease_keys_write(request.id)).await?;
     let revoked = call.write(&span, &auth_info, Field::LeaseRevoke, &request, 0).await;
     if matches!(&revoked, Err(status) if *status == status::LEASE_NOT_FOUND) {
         call.audited.set_deleted_keys(&[]);

@@ -19,6 +19,7 @@ pub mod lease;
 mod lock;
 mod maintenance;
 mod memory;
+mod older_members;
 mod recipe;
 mod records;
 mod slow;

@@ -123,6 +123,10 @@ impl Source for MemberSource<'_> {
         entries.map_err(|error| Error::Failed(format!("{error}; if this recurs, check the disk of the WAL")))
     }
 
+    fn emulation(&self) -> Arc<store::Emulation> {
+        self.engine.store().emulation()
+    }
+
     /// Before the switch to Balsa, an older Go etcd may have executed a txn that a restore would refuse.
     fn is_replayable_after(&mut self, mut index: u64) -> Result<bool, Error> {
         let switch = self.engine.database().last_switch();

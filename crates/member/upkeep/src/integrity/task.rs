@@ -32,7 +32,6 @@ pub async fn run(integrity: &Integrity) {
         loop {
             sleep(POLL).await;
             integrity.release_expired();
-            notice_divergence(integrity).await;
             notice_damage(integrity).await;
         }
     };
@@ -60,18 +59,6 @@ async fn compare_after_alarms(integrity: &Integrity) {
             integrity.request_comparison();
         }
         known = raised;
-    }
-}
-
-/// Records that this member has refused a txn before it knew that an older Go etcd executes it.
-async fn notice_divergence(integrity: &Integrity) {
-    let (engine, database) = (&integrity.engine, integrity.engine.database().clone());
-    // After an error, the refusals stay unsettled.
-    if database.has_unsettled_refusals()
-        && let Some(Ok(true)) = engine.background().run(move || database.settle_refusals()).await
-    {
-        log_damage(integrity, "it lacks a transaction that only an older Go etcd permits");
-        engine.publish_standing();
     }
 }
 

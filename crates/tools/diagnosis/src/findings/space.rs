@@ -33,7 +33,7 @@ pub(super) fn has_room(report: &Report) -> bool {
 pub(super) fn advice_for_database(report: &Report) -> String {
     let advice = advice(report, usage(report).map(SpaceUse::filler), "--quota-backend-bytes");
     advice
-        + " Balsa then releases the space and clears the alarm. If the alarm stays, run `etcdctl alarm disarm`. With Go etcd, run `etcdctl defrag --cluster` and `etcdctl alarm disarm`."
+        + " Balsa then releases the space and clears the alarm. If the alarm stays, run `etcdctl alarm disarm`. With Go etcd, run `etcdctl defrag --cluster` first."
 }
 
 pub(super) fn advice(report: &Report, filler: Option<Filler>, flag: &str) -> String {

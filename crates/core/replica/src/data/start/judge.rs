@@ -11,16 +11,20 @@ use super::{
 use crate::data::admission::{Record, same_roles};
 
 /// The files of a member that may start.
-pub(super) struct Judged {
-    pub ids: Ids,
-    pub log: ReadLog,
+pub struct Judged {
+    pub(super) ids: Ids,
+    pub(super) log: ReadLog,
     /// `None` if there is no database, and the log has all entries for a new one.
-    pub store: Option<Store>,
+    pub(super) store: Option<Store>,
     /// The index of `db`, if the store is that of a received database which must replace it.
-    pub outdated: Option<Index>,
+    pub(super) outdated: Option<Index>,
     /// Whether the database had other voters or learners than the store has now.
-    pub had_false_members: bool,
-    pub has_v2_keys: bool,
+    pub(super) had_false_members: bool,
+    pub(super) has_v2_keys: bool,
+    /// Whether Go etcd was the last to write the database.
+    pub(super) is_switch: bool,
+    /// The first entry whose result no earlier run of Balsa has decided.
+    pub(super) first_new: u64,
 }
 
 impl DataDir {
@@ -31,9 +35,11 @@ impl DataDir {
         self.check_fence()?;
         let (ids, backend) = (self.log.ids()?, backend?);
         let applied = backend.as_ref().map_or(Ok(Index(0)), consistent_index)?;
+        let lacks_fingerprints = backend.as_ref().is_some_and(|backend| !backend.had_fingerprints());
         let load = || backend.map(|backend| env.open_store(backend, ids)).transpose();
         let (log, store) = env.run_both(|| self.log.read(!database.options.read_only), load);
         let log = log?;
+        self.check_restored_log(applied, &log)?;
         if store.is_err() {
             damage::check_log_reaches(applied, &log)?;
         }
@@ -43,12 +49,14 @@ impl DataDir {
             None => store?,
             // The previous process has recorded a snapshot of the leader, but has not replaced its database.
             Some(_) if database.has_content(&database.received_path(snapshot.index)) => {
-                drop(store);
+                let own = store.ok().flatten().and_then(|store| store.own_emulation());
                 let backend = database.open_at(&database.received_path(snapshot.index))?;
                 Record::of(&snapshot)
                     .admit(&Inspection::of(&backend)?)
                     .map_err(DataDirError::DamagedDatabase)?;
-                Some(env.open_store(backend, ids)?)
+                let mut received = env.open_store(backend, ids)?;
+                received.inherit_emulation(own);
+                Some(received)
             }
             Some(_) => {
                 store?;
@@ -59,9 +67,39 @@ impl DataDir {
                 ));
             }
         };
-        let mut judged = Judged { ids, log, store, outdated, had_false_members: false, has_v2_keys: false };
+        // The copy of a snapshot or a repair has no fingerprints either, until its first commit.
+        let is_fresh_copy = applied <= snapshot.index && database.has_copy_marker();
+        let is_switch = lacks_fingerprints && !is_fresh_copy;
+        let first_new = if is_switch || store.is_none() {
+            0
+        } else if applied.0 < database.last_switch().map_err(|error| database.disk_error(error))? {
+            applied.0 + 1
+        } else {
+            log.last_index().0 + 1
+        };
+        let mut judged = Judged {
+            ids,
+            log,
+            store,
+            outdated,
+            is_switch,
+            first_new,
+            had_false_members: false,
+            has_v2_keys: false,
+        };
         judged.compare(&snapshot, options)?;
         self.check_end(&judged.log, judged.members(), ids)?;
+        if judged.is_switch && judged.has_v2_keys && !options.drops_v2_keys {
+            return Err(DataDirError::V2Keys);
+        }
+
+        let contested = database.last_contested().map_err(|error| database.disk_error(error))?;
+        if let Some(index) = contested.filter(|index| *index > applied.max(snapshot.index).0) {
+            if !options.names_release {
+                return Err(DataDirError::Contested(index));
+            }
+            judged.first_new = judged.first_new.min(index);
+        }
         Ok(judged)
     }
 
@@ -99,6 +137,11 @@ impl DataDir {
 }
 
 impl Judged {
+    /// Returns the store, if this is the first start on the data of Go etcd.
+    pub fn switched_store(&self) -> Option<&Store> {
+        self.store.as_ref().filter(|_| self.is_switch)
+    }
+
     /// Returns the members of the store, and its index.
     pub fn members(&self) -> (Members, Index) {
         self.store

@@ -1,0 +1,43 @@
+//! Keeps a request that this member would refuse out of the log, while Go etcd 3.5 or 3.6 may be in the cluster.
+//!
+//! Those releases execute some such entries. They check less of a txn, skip the gets of another member's client, and
+//! 3.5 checks no permissions during NOSPACE.
+
+use engine::AuthInfo;
+use engine::status::{OrStatus, Status};
+use proto::etcdserverpb as pb;
+use store::ApplyError;
+use store::permission::PermissionCheck;
+
+use super::Call;
+
+impl Call {
+    /// Checks the permissions for a request before it is proposed.
+    pub(super) async fn check_for_older_members(
+        &self,
+        auth_info: &AuthInfo,
+        check: impl Fn(&PermissionCheck<'_>) -> Result<(), ApplyError>,
+    ) -> Result<(), Status> {
+        let store = self.member.store();
+        if !store.admits_older_members() || store.check(auth_info.identity(), &check).is_ok() {
+            return Ok(());
+        }
+        // This member may not have applied the latest permissions.
+        Box::pin(self.member.linearize()).await?;
+        store.check(auth_info.identity(), check).or_status()
+    }
+
+    /// Refuses a txn that would read a compacted or future revision.
+    pub(super) async fn check_revisions_for_older_members(
+        &self,
+        request: &pb::TxnRequest,
+    ) -> Result<(), Status> {
+        if !self.member.store().admits_older_members() || !store::txn::names_revision(request) {
+            return Ok(());
+        }
+        Box::pin(self.member.linearize()).await?;
+        let kv = self.member.store().kv().clone();
+        let request = request.clone();
+        Box::pin(self.long_read(move |_| store::txn::check_revisions(&kv, &request))).await?.or_status()
+    }
+}
