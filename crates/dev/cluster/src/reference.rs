@@ -12,6 +12,8 @@ use crate::{external, process};
 pub struct Version {
     /// The minor version of etcd 3 that it is or replaces.
     pub minor: u32,
+    /// The patch number of that version.
+    pub patch: u32,
     /// False for Go etcd.
     pub is_balsa: bool,
 }
@@ -35,8 +37,16 @@ impl Version {
     }
 
     fn parse(text: &str) -> Option<Version> {
-        let minor = text.split_once("etcd Version: 3.")?.1.split('.').next()?.parse().ok()?;
-        Some(Version { minor, is_balsa: text.contains("Balsa Version") })
+        let mut numbers = text
+            .split_once("etcd Version: 3.")?
+            .1
+            .split(['.', '-', '\n'])
+            .map_while(|part| part.parse().ok());
+        Some(Version {
+            minor: numbers.next()?,
+            patch: numbers.next()?,
+            is_balsa: text.contains("Balsa Version"),
+        })
     }
 }
 
@@ -206,7 +216,10 @@ impl Reference {
     pub fn emulation_flags(&self) -> Vec<String> {
         match self.version().as_str() {
             "3.7" => vec![],
-            version => vec![format!("--emulated-version={version}")],
+            version => {
+                let patch = Version::of(&self.etcd).map_or(0, |version| version.patch.max(1));
+                vec![format!("--emulated-version={version}.{patch}")]
+            }
         }
     }
 }

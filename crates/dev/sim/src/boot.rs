@@ -225,6 +225,7 @@ pub(crate) fn boot_unchecked(
         initial_members: initial.as_deref(),
         force_new_cluster,
         repairs: !force_new_cluster,
+        ..RestartOptions::default()
     };
     let first_start =
         initial.clone().map_or(FirstStart::Join(ids), |members| FirstStart::Create(ids, members));

@@ -26,7 +26,7 @@ impl Program {
         let path = std::path::absolute(path)?;
         match Version::of(&path)? {
             Version { minor: ..5, .. } => Err(format!("{} is older than etcd 3.5", path.display()).into()),
-            Version { minor, is_balsa } => Ok(Program { path, go_minor: (!is_balsa).then_some(minor) }),
+            Version { minor, is_balsa, .. } => Ok(Program { path, go_minor: (!is_balsa).then_some(minor) }),
         }
     }
 

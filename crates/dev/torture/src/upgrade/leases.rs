@@ -53,8 +53,8 @@ async fn grant_one(client: Client, id: i64) -> Result<(Lease, String)> {
 
 /// Returns the settings for renewals. Only [`Relay`] sends many on one stream, and it needs a certificate without a
 /// common name, so this issues one from the cluster's CA.
-pub fn renewal_options(clients: &Clients) -> Result<client::Options> {
-    let mut options = clients.options.clone();
+pub fn renewal_options(clients: &Clients, token: String) -> Result<client::Options> {
+    let mut options = client::Options { token: Some(token), ..clients.options.clone() };
     let files = options.tls.as_mut().ok_or("an upgrade needs TLS")?;
     files.cert_file = format!("{DIR}/renewals.pem");
     sandbox::run(&format!(
@@ -99,10 +99,11 @@ async fn renew(options: client::Options, due: &mut BTreeSet<i64>, record: &Mutex
     }
     let patience = Duration::from_millis(TTL_MS);
     let requests = due.iter().flat_map(|&id| frame(&LeaseKeepAliveRequest { id })).collect();
+    let token = options.token.as_deref().unwrap_or_default();
+    let metadata = [("token".parse()?, token.parse()?)].into_iter().collect();
     let relay = Relay::new(options, false)?;
     let called = now_ms();
-    let (_sender, mut responses) =
-        timeout(patience, relay.call(METHOD, &Default::default(), requests, true)).await??;
+    let (_sender, mut responses) = timeout(patience, relay.call(METHOD, &metadata, requests, true)).await??;
 
     let mut received = Vec::new();
     while !due.is_empty() {

@@ -1,12 +1,14 @@
 //! Rolls a cluster from an earlier server to this build and back, as docs/switching.md says.
 mod judge;
 mod leases;
+mod users;
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread::sleep;
 use std::time::Duration;
 
+use cluster::reference::Version;
 use cluster::{Cluster, Setup, process};
 use parking_lot::Mutex;
 use proto::etcdserverpb::StatusRequest;
@@ -30,6 +32,7 @@ pub fn run(options: &Options, old: &Program) -> Result<bool> {
     let out = round::create_out_dir(options)?;
     let mut setup = Setup::lived(&old.path, &options.lived(), Path::new(DIR));
     setup.flags.clone_from(&options.member_flags);
+    setup.flags.extend(users::member_flags()?);
     let mut cluster = machines::without_disk_faults(setup, &out)?;
     cluster.start_all()?;
 
@@ -65,8 +68,9 @@ struct Rollout<'a> {
 impl Rollout<'_> {
     fn run(&mut self) -> Result {
         let Rollout { clients, record, .. } = *self;
+        let token = users::enable(clients)?;
         self.diagnose()?;
-        let renewals = &leases::renewal_options(clients)?;
+        let renewals = &leases::renewal_options(clients, token)?;
 
         let is_done = &AtomicBool::new(false);
         std::thread::scope(|scope| {
@@ -120,6 +124,7 @@ impl Rollout<'_> {
                 end_ms: now_ms(),
                 connections: connections.max().unwrap_or(0),
             });
+            users::write_and_compare(self.clients, self.steps.len(), self.record)?;
             self.watch_processes()?;
             self.diagnose()?;
         }
@@ -138,8 +143,9 @@ impl Rollout<'_> {
         let program = if is_upgrade { self.new } else { self.old };
         member.program.clone_from(&program.path);
         // The variable stays in a rollback, because Go etcd ignores it.
-        if let Some(minor @ ..7) = self.old.go_minor {
-            member.variables = vec![("ETCD_EMULATED_VERSION".into(), format!("3.{minor}"))];
+        if matches!(self.old.go_minor, Some(..7)) {
+            let Version { minor, patch, .. } = Version::of(&self.old.path)?;
+            member.variables = vec![("ETCD_EMULATED_VERSION".into(), format!("3.{minor}.{}", patch.max(1)))];
         }
         self.record.lock().note(at, format!("started {}", program.path.display()));
         Ok(self.cluster.restart(at)?)
