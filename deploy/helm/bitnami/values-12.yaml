@@ -14,7 +14,7 @@ image:
 # These are arguments, because a list in extraEnvVars would replace your own.
 command: [etcd]
 args:
-  # This must be the current version of your cluster, so that you can roll back.
+  # For a switch, write the exact release of your Go etcd, such as 3.6.4.
   - --emulated-version=3.6
   - --auto-bootstrap
 

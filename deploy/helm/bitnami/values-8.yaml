@@ -9,7 +9,7 @@ image:
 # These are arguments, because a list in extraEnvVars would replace your own.
 command: [etcd]
 args:
-  # This must be the current version of your cluster, so that you can roll back.
+  # For a switch, write the exact release of your Go etcd, such as 3.5.16.
   - --emulated-version=3.5
   - --auto-bootstrap
   - --listen-metrics-urls=http://0.0.0.0:2381
