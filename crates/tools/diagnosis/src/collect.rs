@@ -16,6 +16,7 @@ use crate::error::QueryError;
 use crate::members::{self, Target, reason};
 use crate::metrics::Metrics;
 use crate::secrets;
+use crate::switch::{self, Compatibility};
 use crate::top::{self, Top};
 
 /// Time to hash the data of a member, unless `--command-timeout` is set.
@@ -52,8 +53,8 @@ pub struct Report {
     pub public: Option<Box<Report>>,
     /// The flags that a printed command of `etcdctl` needs, quoted for a shell.
     pub connection: Vec<String>,
-    /// Whether a member of Go etcd permits calls that Balsa would refuse.
-    pub has_lax_permissions: bool,
+    /// What matters for a switch from Go etcd.
+    pub compatibility: Compatibility,
 }
 
 impl Report {
@@ -153,11 +154,11 @@ pub async fn collect(client: &Client, options: &Options, login_error: Option<Str
     }
     let strays = members::strays(client, &targets).await;
     let report = collect_from(client, (targets, list_error), options).await;
-    let has_lax_permissions = crate::permissions::are_lax(client, &report).await;
+    let compatibility = switch::collect(client, &report).await;
     Report {
         strays,
         login_error,
-        has_lax_permissions,
+        compatibility,
         public: collect_public(client, &report).await.map(Box::new),
         ..report
     }
@@ -211,6 +212,7 @@ async fn collect_public(client: &Client, report: &Report) -> Option<Report> {
         public,
         strays: Vec::new(),
         connection,
+        compatibility: Compatibility::default(),
         ..*report
     })
 }
@@ -245,7 +247,7 @@ pub async fn collect_from(
         strays: Vec::new(),
         public: None,
         connection: Vec::new(),
-        has_lax_permissions: false,
+        compatibility: Compatibility::default(),
     };
     if let Some(timeout) = options.hash_timeout {
         hash(&mut report, &targets, timeout).await;

@@ -8,6 +8,7 @@ mod outage;
 mod permissions;
 mod shares;
 mod space;
+mod v2_api;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -112,6 +113,7 @@ pub fn find(report: &Report) -> Vec<Finding> {
         clocks,
         not_started,
         permissions::find,
+        v2_api::find,
         versions,
         unused_space,
         missing_checksums,

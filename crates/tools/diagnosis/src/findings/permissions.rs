@@ -1,6 +1,10 @@
-//! Names the calls that older releases of Go etcd permit, but Balsa and later releases refuse (CVE-2026-33413).
-use super::{Finding, Warning, finding};
+//! Names the calls that older releases of Go etcd permit, but Balsa and later releases refuse (CVE-2026-33413), and
+//! the setting with which all members apply transactions alike.
+use golang::Release;
+
+use super::{Finding, Note, Warning, finding};
 use crate::collect::Report;
+use crate::switch::MemberRelease;
 
 const PROBLEM: &str = "Authentication is enabled, and this release of Go etcd permits calls that Balsa and newer releases \
     refuse, such as listing the members without a login. From 3.5.28 and 3.6.9 on, that concerns only transactions.";
@@ -9,5 +13,57 @@ const ADVICE: &str = "Check your clients before a switch or an upgrade. Patroni 
     and changing alarms need the role root. See \"Stricter permissions\" in docs/switching.md.";
 
 pub(super) fn find(report: &Report) -> Vec<Finding> {
-    if report.has_lax_permissions { vec![finding(Warning, PROBLEM, ADVICE)] } else { Vec::new() }
+    let all = Vec::from_iter(&report.compatibility.members);
+    let go = Vec::from_iter(all.iter().copied().filter(|member| member.is_go));
+    let lax_release = go.iter().filter(|member| member.lacks_checks()).map(|member| member.release).min();
+    if !report.compatibility.is_auth_enabled {
+        return Vec::from_iter(lax_release.map(emulation));
+    }
+
+    let mut found = Vec::from_iter(difference(&all, &go).or_else(|| lax_release.map(emulation)));
+    if lax_release.is_some() {
+        found.push(finding(Warning, PROBLEM, ADVICE));
+    }
+    found
+}
+
+fn setting(release: Release) -> String {
+    let value = release.emulated_version();
+    format!("`--emulated-version={value}` or `ETCD_EMULATED_VERSION={value}`")
+}
+
+fn emulation(release: Release) -> Finding {
+    let problem =
+        format!("Go etcd {release} checks fewer permissions in a transaction than Balsa does by default.");
+    let advice = format!(
+        "Start each Balsa member of this cluster with {}, so that all members apply transactions alike.",
+        setting(release)
+    );
+    finding(Note, problem, advice)
+}
+
+/// Returns a finding if members apply transactions with different checks.
+fn difference(all: &[&MemberRelease], go: &[&MemberRelease]) -> Option<Finding> {
+    // Go members have no setting for their checks, so Balsa members follow them.
+    let oldest_go = go.iter().map(|member| member.release).min();
+    let target = oldest_go.or_else(|| all.iter().map(|member| member.release).max())?;
+    let differing =
+        Vec::from_iter(all.iter().filter(|member| member.release.txn_checks() != target.txn_checks()));
+    if differing.is_empty() {
+        return None;
+    }
+
+    let list =
+        Vec::from_iter(all.iter().map(|member| format!("{} ({})", member.name, member.release))).join(", ");
+    let problem =
+        format!("Members check different permissions in a transaction, so their data can diverge: {list}.");
+    let remedy = if differing.iter().any(|member| member.is_go) {
+        "Bring all Go members to one release, and run this command again for the setting that Balsa needs."
+            .to_owned()
+    } else {
+        let names = Vec::from_iter(differing.iter().map(|member| member.name.as_str())).join(", ");
+        format!("Restart {names} with {}, one member at a time.", setting(target))
+    };
+    let advice = remedy + " Then compare the data with `etcdctl endpoint hashkv --cluster --explain`.";
+    Some(finding(Warning, problem, advice))
 }

@@ -7,6 +7,7 @@ use serde_json::Value;
 use super::*;
 use crate::error::QueryError;
 use crate::metrics::Metrics;
+use crate::switch::{Compatibility, MemberRelease, V2Api};
 
 fn member(id: u64) -> MemberReport {
     let name = format!("m{id}");
@@ -54,7 +55,7 @@ fn healthy_report() -> Report {
         hash_revision: 9,
         public: None,
         connection: Vec::new(),
-        has_lax_permissions: false,
+        compatibility: Compatibility::default(),
     }
 }
 
@@ -426,4 +427,36 @@ fn pages_without_checksums_are_found() {
     assert!(found(Some(25.0)).ends_with("could be served: m3 (75.0 %).\n"));
     assert_eq!(found(Some(100.0)), "");
     assert_eq!(found(None), "");
+}
+
+fn release_of(name: &str, version: &str) -> MemberRelease {
+    let release = golang::Release::parse(version).unwrap();
+    MemberRelease { name: name.to_owned(), is_go: name == "go", release, v2_api: V2Api::Disabled }
+}
+
+#[test]
+fn advice_names_the_setting_with_which_all_members_check_alike() {
+    let advice = |is_auth_enabled: bool, members: [(&str, &str); 2]| -> String {
+        let members = Vec::from(members.map(|(name, version)| release_of(name, version)));
+        let report = Report { compatibility: Compatibility { members, is_auth_enabled }, ..healthy_report() };
+        find(&report).into_iter().map(|finding| finding.advice).collect()
+    };
+    let old = ("go", "3.5.16");
+    assert!(advice(true, [old, old]).contains("cluster with `--emulated-version=3.5.16`"));
+    assert!(advice(false, [old, ("m2", "3.5.33")]).starts_with("Start each Balsa member"));
+    assert!(advice(true, [old, ("m2", "3.5.33")]).starts_with("Restart m2 with `--emulated-version=3.5.16`"));
+    assert!(advice(true, [old, ("go", "3.5.33")]).starts_with("Bring all Go members to one release"));
+    assert!(advice(true, [("m1", "3.5.16"), ("m2", "3.5.33")]).starts_with("Restart m1"));
+    assert_eq!(advice(true, [("go", "3.5.30"), ("m2", "3.5.33")]), "");
+}
+
+#[test]
+fn use_of_the_v2_api_is_found() {
+    let found = |v2_api: V2Api| {
+        findings_after(|report| {
+            report.compatibility.members.push(MemberRelease { v2_api, ..release_of("go", "3.5.33") });
+        })
+    };
+    assert_eq!(found(V2Api::HasKeys), "Warning: Members have keys of the v2 API: go.\n");
+    assert_eq!(found(V2Api::Enabled), "Note: Members serve the v2 API: go.\n");
 }
