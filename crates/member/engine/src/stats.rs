@@ -43,6 +43,8 @@ pub struct Stats {
     pub appends_lost_at: Mutex<Option<Instant>>,
     /// Whether a compaction waits for disk space.
     pub is_compaction_postponed: std::sync::atomic::AtomicBool,
+    /// Revision up to which compactions run without pauses, because a defragmentation needs their pages.
+    pub(crate) awaited_compaction: std::sync::atomic::AtomicI64,
     /// The expiry of each certificate file at the last check, ordered by path.
     pub certificates: Mutex<Vec<tls::Expiry>>,
     /// Whether RPCs have histograms of durations.
@@ -71,6 +73,7 @@ impl Stats {
             raft_commits: SyncTimer::new(),
             appends_lost_at: Mutex::default(),
             is_compaction_postponed: false.into(),
+            awaited_compaction: i64::MIN.into(),
             certificates: Mutex::default(),
             is_extensive,
             calls: std::array::from_fn(|_| OnceLock::new()),

@@ -226,3 +226,16 @@ fn fill(path: &Path) {
     let block = vec![0; 64 << 10];
     while file.write_all(&block).is_ok() {}
 }
+
+#[test]
+fn defragmentation_finishes_a_pausing_compaction() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let flags = [("compaction-batch-limit", "1"), ("compaction-sleep-interval", "1h")];
+    let server = Server::start(&dir.path().join("data"), &flags);
+    for _ in 0..5 {
+        server.ctl_ok(&["put", "a", "1"]);
+    }
+    server.ctl_ok(&["compaction", "6"]);
+    server.ctl_ok(&["defrag"]);
+    server.wait_log("finished scheduled compaction");
+}

@@ -1,6 +1,7 @@
 //! Defragmentation and the alarm NOSPACE.
 
-use std::time::Duration;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
 
 use backend::DefragmentError;
 use proto::etcdserverpb as pb;
@@ -12,11 +13,41 @@ use super::{AuthInfo, Engine, Field};
 use crate::status::{self, Status};
 use crate::thread::jobs;
 
+/// Time for which a defragmentation waits for a compaction. etcdctl gives both together 5 s by default.
+const COMPACTION_WAIT_MAX: Duration = Duration::from_secs(2);
+
 fn quota_user() -> AuthInfo {
     AuthInfo { user: store::alarm::QUOTA_USER.to_owned(), revision: 0 }
 }
 
 impl Engine {
+    /// Runs the current compaction without pauses, and waits until it has freed its pages for a defragmentation.
+    ///
+    /// The wait is short unless the file is at its quota, where writes depend on those pages. A compaction that lacks
+    /// disk space is not awaited.
+    pub async fn finish_compaction(&self) -> Result<(), Status> {
+        let revision = self.store.compact_revision();
+        if self.store.compaction_done() >= revision {
+            return Ok(());
+        }
+        self.stats.awaited_compaction.fetch_max(revision, Relaxed);
+        self.apply.push(jobs::Apply::Wake).map_err(|_| status::STOPPED)?;
+
+        let is_full = self.store.quota_bytes().is_some_and(|quota| self.store.size_bytes() >= quota / 10 * 9);
+        let start = Instant::now();
+        while self.store.compaction_done() < revision {
+            let has_time = is_full || start.elapsed() < COMPACTION_WAIT_MAX;
+            if !has_time || self.stats.is_compaction_postponed.load(Relaxed) {
+                return Ok(());
+            }
+            tokio::select! {
+                () = tokio::time::sleep(Duration::from_millis(5)) => {}
+                () = self.wait_stopping() => return Err(status::STOPPED),
+            }
+        }
+        self.flush().await
+    }
+
     /// Defragments the database, and waits for the last step. Writes continue in the meantime.
     pub async fn defragment(&self) -> Result<Result<(), DefragmentError>, Status> {
         self.apply.push(jobs::Apply::Step(ControlJob::Defragment.into())).map_err(|_| status::STOPPED)?;

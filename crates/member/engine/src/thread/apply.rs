@@ -303,6 +303,9 @@ impl Apply {
         if self.pace.next_step().is_none() {
             return Ok(());
         }
+        if self.is_compaction_awaited() {
+            self.pace.hurry(self.epoch.elapsed());
+        }
         self.pace.begin_turn(round, self.epoch.elapsed());
         while let Some(budget) = self.pace.due_budget(self.epoch.elapsed()) {
             let progress = self.compact_step(budget)?;
@@ -313,6 +316,10 @@ impl Apply {
             }
         }
         Ok(())
+    }
+
+    fn is_compaction_awaited(&self) -> bool {
+        self.applier.store().reader().compaction_done() < self.stats.awaited_compaction.load(Relaxed)
     }
 
     fn compact_step(&mut self, budget: usize) -> Result<Compaction, Fatal> {
@@ -331,7 +338,7 @@ impl Apply {
         let records = self.applier.store().maintenance_step_records();
         self.pace.record_step(progress, records, start.duration_since(self.epoch), self.epoch.elapsed());
         self.state.deferred.record_step(progress);
-        if !self.state.deferred.is_empty() {
+        if !self.state.deferred.is_empty() || self.is_compaction_awaited() {
             self.pace.hurry(self.epoch.elapsed());
         } else if progress == Compaction::Unfinished
             && self.hub.has_streams()

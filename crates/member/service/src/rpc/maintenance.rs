@@ -124,6 +124,7 @@ async fn run_defragmentation(member: Arc<Member>) -> Result<(), Status> {
         "current-db-size-in-use-bytes" = in_use_before,
         "current-db-size-in-use" = golang::size(in_use_before)
     );
+    member.finish_compaction().await?;
     let mut result = member.defragment().await?;
     if result == Err(DefragmentError::Pinned) {
         tokio::time::sleep(PINNED_WAIT).await;
