@@ -146,6 +146,12 @@ async fn run(table: &str) {
     let peer_url = format!("http://{}", peer.local_addr().expect("an address"));
     let mut different = 0;
     for gateway in gateways(&[Plain, Tls, Http2, HttpOnly, HttpOnlyHttp2], &flags) {
+        if gateway.is_go {
+            crate::harness::server::eventually_async("Go etcd has set its storage version", async || {
+                send(&gateway, "GET /version").await.text().await.contains(r#""storage":"3.7.0""#)
+            })
+            .await;
+        }
         let variables = [("$H", HEADER), ("$h", HEADER_WITHOUT_REVISION), ("$peer", &peer_url)];
         let mut variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();
         for row in rows {
