@@ -51,6 +51,8 @@ jobs:
               cargo nextest run --workspace --run-ignored all --ignore-default-filter
           - name: sweep
             run: cargo xtask torture --sweep --other "$ETCD_RELEASES/3.7/etcd"
+          - name: products
+            run: cargo xtask torture --products
           - name: drill
             run: |
               from_conda kube-apiserver kubernetes=1.34

@@ -71,8 +71,18 @@ jobs:
           persist-credentials: false
       - run: cargo package --workspace --locked
 
+  products:
+    uses: ./.github/workflows/ci.yml
+    with:
+      name: products
+      run: |
+        source .ci/common
+        export ETCD_RELEASES=$PWD/target/releases
+        .ci/releases "$ETCD_RELEASES"
+        cargo xtask torture --products
+
   draft:
-    needs: [build, crates]
+    needs: [build, crates, products]
     runs-on: ubuntu-24.04
     permissions:
       contents: write

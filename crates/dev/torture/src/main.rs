@@ -15,6 +15,7 @@ mod meter;
 mod network;
 mod options;
 mod plan;
+mod products;
 mod program;
 mod record;
 mod report;
@@ -54,6 +55,7 @@ fn run() -> Result<bool> {
     }
     match Options::parse()? {
         None => Ok(true),
+        Some(ref options @ Options { products: Some(ref settings), .. }) => products::run(options, settings),
         Some(ref options @ Options { sweep: Some(ref settings), .. }) => sweep::run(options, settings),
         Some(ref options @ Options { incidents: Some(ref names), .. }) => drill::run(options, names),
         Some(ref options @ Options { careless: Some(ref settings), .. }) => careless::run(options, settings),

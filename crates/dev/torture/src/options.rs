@@ -14,12 +14,13 @@ use crate::Result;
 use crate::careless;
 use crate::drive::{FILE_SYSTEMS, FileSystem};
 use crate::plan::{KINDS, Kind};
+use crate::products;
 use crate::program::{self, Program};
 use crate::shaper;
 use crate::sweep::{self, grid};
 use crate::table::{ROWS, Row};
 
-static FLAGS: [Flag; 25] = [
+static FLAGS: [Flag; 28] = [
     flag("minutes", Uint, "0", "start new rounds for this long (default: one round)"),
     flag("seed", Uint, "0", "seed of the first round; later rounds count up (default: the time)"),
     flag("members", Uint, "3", "1, 3 or 5 (default: drawn in random rounds, otherwise 3)"),
@@ -45,13 +46,16 @@ static FLAGS: [Flag; 25] = [
     flag("upgrade", Text, "", "roll from the server at this path to the one of --etcd, and back"),
     flag("drill", Bool, "false", "stage incidents under Kubernetes, whose programs must be in PATH"),
     flag("incidents", Text, "", "with --drill: only these, such as runaway,bad-apply+lost-share"),
+    flag("products", Bool, "false", "compare real products on --etcd, the last release and Go etcd 3.7"),
+    flag("product", Text, "", "with --products: only these, separated by commas"),
+    flag("events", Text, "", "with --products: only these, separated by commas"),
     flag("tour", Bool, "false", "inject each kind but vanish once, instead of a random plan"),
     flag("table", Bool, "false", "measure what clients notice of one sick member, and print a table"),
     flag("rows", Text, "", "print only these rows of the table, separated by commas"),
     flag("sweep", Bool, "false", "run a sample of a grid of faults beside Go etcd, and print a map"),
     flag("cells", Uint, "200", "size of the sample (default: 200)"),
     flag("cell", Text, "", "sweep only the cells with these names, separated by commas"),
-    flag("jobs", Uint, "5", "cells or chains that run side by side (default: 5)"),
+    flag("jobs", Uint, "5", "cells, chains or events that run side by side (default: 5; events: 2)"),
     flag("runs", Uint, "4", "runs in which a figure must differ to count, for better or worse (default: 4)"),
     flag("other", Text, "", "path of a second server for the table or the sweep (default: ETCD_GO)"),
     flag("out", Text, "target/torture", "directory for timelines and logs (default: target/torture)"),
@@ -82,6 +86,7 @@ pub struct Options {
     /// Empty unless the table is asked for.
     pub rows: Vec<&'static Row>,
     pub sweep: Option<sweep::Settings>,
+    pub products: Option<products::Settings>,
     pub other: Option<Program>,
     pub out: PathBuf,
 }
@@ -109,6 +114,7 @@ impl Options {
             return Err(format!("unknown fault {name:?}; choose from {}", known.join(", ")).into());
         }
         let kinds = KINDS.iter().filter(|(_, name, _)| names.is_empty() || names.iter().any(|n| n == name));
+        let products = select_products(&flags)?;
         let careless = select_careless(&flags)?;
         let upgrade_from = select_upgrade(&flags)?;
         let kinds = kinds.filter(|_| upgrade_from.is_none()).map(|(kind, ..)| *kind).collect();
@@ -153,6 +159,7 @@ impl Options {
             incidents: flags.is_on("drill").then(|| flags.list("incidents")),
             rows,
             sweep,
+            products,
             other: other.map(|path| identify(&path, "other")).transpose()?,
             out: std::path::absolute(flags.text("out"))?,
         };
@@ -354,6 +361,23 @@ fn select_careless(flags: &Flags) -> Result<Option<careless::Settings>> {
     }
 }
 
+fn select_products(flags: &Flags) -> Result<Option<products::Settings>> {
+    if !flags.is_on("products") {
+        let stray = ["product", "events"].into_iter().find(|name| flags.changed(name));
+        return stray.map_or(Ok(None), |name| Err(format!("--{name} needs --products").into()));
+    }
+    let applicable = ["products", "product", "events", "etcd", "jobs", "out"];
+    if let Some(flag) = FLAGS.iter().find(|flag| flags.changed(flag.name) && !applicable.contains(&flag.name))
+    {
+        return Err(format!("--{} does not apply to --products", flag.name).into());
+    }
+    let jobs = if flags.changed("jobs") { flags.uint("jobs") } else { 2 };
+    if jobs == 0 {
+        return Err("--jobs must be at least 1".into());
+    }
+    products::Settings::new(&flags.list("product"), &flags.list("events"), jobs.try_into()?).map(Some)
+}
+
 fn select_upgrade(flags: &Flags) -> Result<Option<Program>> {
     if !flags.changed("upgrade") {
         return Ok(None);
@@ -372,8 +396,8 @@ fn select_sweep(flags: &Flags, seed: u64) -> Result<Option<sweep::Settings>> {
     let names = flags.list("cell");
     let first_changed = |names: &[&'static str]| names.iter().copied().find(|name| flags.changed(name));
     if names.is_empty() && !flags.is_on("sweep") {
-        if flags.changed("jobs") && !flags.changed("careless") {
-            return Err("--jobs needs --sweep or --careless".into());
+        if flags.changed("jobs") && !flags.changed("careless") && !flags.is_on("products") {
+            return Err("--jobs needs --sweep, --careless or --products".into());
         }
         return first_changed(&["cells", "cell", "runs"])
             .map_or(Ok(None), |name| Err(format!("--{name} needs --sweep").into()));
@@ -420,6 +444,13 @@ fn print_help() {
     }
     println!("\nMistakes of a chain:\n  {}", careless::MISTAKES.map(|(name, _)| name).join(", "));
     println!("\nDisasters that end a chain:\n  {}", careless::DISASTERS.map(|(name, _)| name).join(", "));
+    println!(
+        "\nProducts:\n  {}\n\nEvents for products:",
+        products::PRODUCTS.map(|product| product.name).join(", ")
+    );
+    for event in &products::EVENTS {
+        println!("  {:15}{}", event.name, event.text);
+    }
     println!("\nRows of the table:");
     for row in &ROWS {
         println!("  {:13}{}", row.name, row.text);

@@ -14,6 +14,9 @@ fn wrong_flags_are_refused_with_the_valid_values() {
         ("--careless=1 --mistakes=fire", "unknown mistake"),
         ("--upgrade=missing", "name a server with --upgrade"),
         ("--upgrade=missing --tour", "does not apply"),
+        ("--events=rollout", "needs --products"),
+        ("--products --product=fire", "choose from milvus"),
+        ("--products --members=5", "does not apply"),
         ("--fast", "--help"),
     ] {
         let output =
