@@ -1,6 +1,21 @@
 //! Counts the system calls of three members with TLS for each write, with strace. At the rates of Kubernetes, most CPU
 //! time goes into messages and wake-ups, whose number varies far less than that time. The counts include heartbeats
 //! and other periodic work. The baseline is checked in; growth above a tolerance is an error.
+//!
+//! A message costs a write, and its receiver an `epoll_wait` and a read. A hand-over between threads costs two calls.
+//!
+//! | step | calls | why it is needed |
+//! |---|--:|---|
+//! | request and response | 3 | |
+//! | proposal, if the client is at a follower | 3 | only the leader appends |
+//! | append to two followers, and their acknowledgements | 12 | replication |
+//! | hand-over to the WAL thread, on three members | 6 | a hanging disk must not stop heartbeats |
+//! | write and `fdatasync`, on three members | 6 | durability |
+//! | commit index to two followers, without a reply | 6 | their clients and watchers wait for it |
+//! | hand-over to the client's event loop | 2 | that loop owns the connection |
+//! | hand-over and write, for each watch event | 3 | likewise |
+//!
+//! Heartbeats and timers come on top, and concurrent writes share calls.
 
 mod load;
 mod trace;
