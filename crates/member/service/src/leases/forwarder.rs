@@ -139,7 +139,10 @@ impl Forwarder {
             let ask = |urls: Vec<String>| async move {
                 rpc_client::renew_all(engine.peers().dialer(), &urls, ids, engine.request_timeout()).await
             };
-            let Some(Ok(ttls)) = self.ask_now(ask).await else { continue };
+            // An earlier batch may have been refused while these parts waited.
+            let takes_batches = self.0.unbatched_term.load(Relaxed) != term.0;
+            let answer = if takes_batches { self.ask_now(ask).await } else { Some(Ok(None)) };
+            let Some(Ok(ttls)) = answer else { continue };
             if ttls.is_none() {
                 self.0.unbatched_term.store(term.0, Relaxed);
             }
