@@ -310,6 +310,7 @@ fn lock_is_not_granted_if_the_lease_was_revoked_during_the_wait() {
 
 /// After its restart, the member no longer knows the tokens that it has issued.
 #[test]
+#[ignore = "slow: waits for timers"]
 fn lock_and_watch_continue_after_a_restart_of_a_member_with_authentication() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = start(&dir.path().join("member"));

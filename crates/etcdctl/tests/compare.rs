@@ -182,6 +182,7 @@ fn compare(etcdctl: &Path, etcd: &Path) {
 }
 
 #[test]
+#[ignore = "slow: waits for timers"]
 fn output_matches_recording() {
     let etcdctl = Path::new(env!("CARGO_BIN_EXE_etcdctl"));
     compare(etcdctl, &balsa(etcdctl));

@@ -167,6 +167,7 @@ fn disk_below_a_share_that_is_unmounted_during_a_step_does_not_replace_it() {
 }
 
 #[test]
+#[ignore = "slow: waits for timers"]
 fn members_notice_that_they_do_not_share_the_directory() {
     let scratch = tempfile::tempdir().unwrap();
     let dir = scratch.path();

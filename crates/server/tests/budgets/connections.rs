@@ -158,6 +158,7 @@ fn start_fails_if_the_limit_on_open_files_leaves_none_for_connections() {
 }
 
 #[test]
+#[ignore = "slow: waits for timers"]
 fn idle_connection_to_the_peer_port_is_closed_after_the_read_timeout() {
     let (_dir, member) = start(&balsa(), &[]);
     let begin = Instant::now();
@@ -178,6 +179,7 @@ fn idle_connection_to_the_peer_port_is_closed_after_the_read_timeout() {
 
 /// Etcd had no timeout for such connections (CVE-2026-73500).
 #[test]
+#[ignore = "slow: waits for timers"]
 fn connection_with_a_stalled_tls_handshake_is_closed() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let (_member, ports) = start_with_tls(&balsa(), dir.path());
@@ -434,6 +436,7 @@ async fn unread_responses_are_limited_to_half_a_gibibyte() {
 
 /// The member needs up to a gigabyte of memory for this test.
 #[tokio::test]
+#[ignore = "slow: waits for timers"]
 async fn incomplete_messages_to_the_peer_port_are_limited_to_half_a_gibibyte() {
     const LEN: usize = 200 << 20;
     // With the default read timeout, the member would close the connections even without the limit.

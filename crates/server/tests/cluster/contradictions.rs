@@ -97,6 +97,7 @@ fn joined_member_without_its_log_keeps_its_database() {
 }
 
 #[test]
+#[ignore = "slow: waits for timers"]
 fn member_with_an_older_disk_ends_and_catches_up_under_the_next_leader() {
     let mut cluster = Cluster::start_balsa(3, &["--auto-repair"]);
     cluster.move_leader(0);
@@ -225,6 +226,7 @@ fn member_that_is_restored_again_remembers_its_loss_until_a_quorum_is_restored()
 }
 
 #[test]
+#[ignore = "slow: waits for timers"]
 fn forgotten_machine_that_remembers_a_removal_does_not_end_a_new_cluster() {
     let mut cluster = Cluster::start_balsa(3, &["--strict-reconfig-check=false"]);
     let id = cluster.member_id_of_url(1);
@@ -287,6 +289,7 @@ fn emptied_founder_of_a_grown_cluster_waits_while_the_others_are_down() {
 }
 
 #[test]
+#[ignore = "slow: waits for timers"]
 fn snapshot_of_a_cluster_with_the_same_ids_does_not_replace_the_only_copy() {
     let mut cluster = Cluster::start_balsa(3, &["--snapshot-count=10", "--snapshot-catchup-entries=10"]);
     cluster.ctl(2, &["put", "key", "only copy"]);

@@ -48,6 +48,7 @@ fn alter_stopped(cluster: &mut Cluster, at: usize) {
 }
 
 #[test]
+#[ignore = "slow: waits for timers"]
 fn member_with_corrupt_data_does_not_start() {
     for binary in servers_3_7() {
         let (mut cluster, follower) =

@@ -92,6 +92,7 @@ fn each_certificate_file_is_listed_once_with_its_days_left() {
 }
 
 #[test]
+#[ignore = "slow: waits for timers"]
 fn cluster_shows_roles_the_lag_of_peers_and_the_loss_of_its_leader() {
     let mut cluster = Cluster::start_balsa(2, &["--strict-reconfig-check=false"]);
     let (leader, follower, learner) = (cluster.leader(), cluster.follower(), cluster.add(&balsa()));

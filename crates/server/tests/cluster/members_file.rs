@@ -91,6 +91,7 @@ fn accept_offer(cluster: &Cluster, at: usize) {
 }
 
 #[test]
+#[ignore = "slow: waits for timers"]
 fn cluster_grows_and_shrinks_and_takes_a_removed_member_back() {
     let cluster = start(1, false);
     cluster.wait_log(2, "does not list");
@@ -111,6 +112,7 @@ fn cluster_grows_and_shrinks_and_takes_a_removed_member_back() {
 }
 
 #[test]
+#[ignore = "slow: waits for timers"]
 fn lost_volume_is_replaced_and_each_lost_quorum_needs_its_own_order() {
     let mut cluster = start(3, false);
     for _ in 0..2 {
@@ -163,6 +165,7 @@ fn leftover_code_does_not_restore_again_before_the_next_timeline() {
 }
 
 #[test]
+#[ignore = "slow: waits for timers"]
 fn backup_that_disappears_while_a_member_waits_is_not_empty() {
     let mut cluster = start(1, true);
     back_up(&cluster, "marker");

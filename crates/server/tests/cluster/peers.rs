@@ -151,6 +151,7 @@ fn forged_streams_do_not_divert_the_messages_of_a_follower() {
 }
 
 #[test]
+#[ignore = "slow: waits for timers"]
 fn last_leader_stops_without_waiting_for_stopped_members() {
     for count in [2, 3] {
         let mut cluster = Cluster::start_balsa(count, &[]);

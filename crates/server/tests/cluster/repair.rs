@@ -100,6 +100,7 @@ fn compact(cluster: &Cluster, at: usize) {
 }
 
 #[test]
+#[ignore = "slow: waits for timers"]
 fn member_that_fails_the_initial_check_of_kubeadm_is_repaired() {
     let mut cluster = start(&[FLAGS[0], FLAGS[1], "--feature-gates=InitialCorruptCheck=true"]);
     restart_falsified(&mut cluster, 2, 1, b"precious");

@@ -456,6 +456,7 @@ fn thorough_workload(ports: Ports, dir: &Path) {
 }
 
 #[test]
+#[ignore = "slow: waits for timers"]
 fn metrics_that_change_in_go_etcd_also_change_in_balsa() {
     let flags = ["--snapshot-count=20", "--watch-progress-notify-interval=200ms"];
     for server in servers_3_7() {

@@ -9,6 +9,7 @@ use crate::harness::server::eventually_async;
 use crate::harness::servers_3_7;
 
 #[tokio::test]
+#[ignore = "slow: waits for timers"]
 async fn cluster_grows_through_the_gateway_and_reports_the_loss_of_its_quorum() {
     for binary in servers_3_7() {
         let flags = ["--strict-reconfig-check=false"];

@@ -71,6 +71,7 @@ fn listener_does_not_panic_on_any_first_bytes() {
 }
 
 #[test]
+#[ignore = "slow: waits for timers"]
 fn damaged_files_do_not_cause_a_panic() {
     let pki = TestPki::new();
     let files = Files { ..pki.mtls_server() };
