@@ -41,7 +41,7 @@ impl Error {
     }
 
     /// Returns whether the error concerns only one object, so that others may still be usable.
-    pub(crate) fn is_of_one_object(&self) -> bool {
+    pub fn is_of_one_object(&self) -> bool {
         self.object().is_some()
     }
 

@@ -74,7 +74,50 @@ impl Catalog {
                 return Err(Error::NotCovered(text.into()));
             }
         };
-        Ok(chosen.map(|candidate| (candidate.0, member.relation(candidate))))
+        let Some(chosen) = chosen else { return Ok(None) };
+        let relation = member.relation(chosen);
+        assert_selection(chosen, relation, timeline, member);
+        Ok(Some((chosen.0, relation)))
+    }
+}
+
+/// Asserts what a rescue relies on before it replaces a member's data. This holds for any backup and any files.
+fn assert_selection(
+    (span, found): Candidate<'_>,
+    relation: Relation,
+    timeline: Option<u64>,
+    member: &History<'_>,
+) {
+    assert!(
+        member.cluster_id.is_none_or(|id| id == span.cluster_id),
+        "a span of another cluster is selected"
+    );
+    match timeline {
+        Some(number) => assert_eq!(span.timeline, number, "the operator's choice is ignored"),
+        None => assert_ne!(relation, Relation::Foreign, "only the operator may select another history"),
+    }
+    assert_eq!(
+        relation == Relation::Foreign,
+        found == Match::Foreign,
+        "the relation contradicts the comparison"
+    );
+    if relation == Relation::Newer {
+        assert!(span.last.revision >= member.revision, "a newer span would lower the revision");
+        assert!(
+            (span.last.term, span.last.index) > (member.term, member.index),
+            "a newer span has no later entry"
+        );
+    }
+}
+
+/// Asserts that a choice without the operator is no guess: each other timeline that may matter precedes it.
+fn assert_unambiguous((span, found): Candidate<'_>, candidates: &[Candidate<'_>], member: &History<'_>) {
+    let rivals =
+        candidates.iter().filter(|(other, _)| other.timeline != span.timeline && !span.follows(other));
+    for rival in rivals {
+        assert!(rival.0.last.time_ms <= span.last.time_ms, "a timeline with later writes is passed over");
+        assert_ne!(member.relation(*rival), Relation::Newer, "another timeline continues the member");
+        assert!(found == Match::Proven || rival.1 == Match::Foreign, "an unproven timeline is preferred");
     }
 }
 
@@ -101,7 +144,10 @@ fn choose<'a>(candidates: &[Candidate<'a>], member: &History<'_>) -> Result<Opti
     }
 
     match candidates.iter().rfind(|other| competes(**other, chosen, member)) {
-        None => Ok(Some(chosen)),
+        None => {
+            assert_unambiguous(chosen, candidates, member);
+            Ok(Some(chosen))
+        }
         Some((other, _)) => Err(Error::NotCovered(format!(
             "timeline {} of the backup fits this member, but timeline {} may have later writes of another history; \
              choose one with --timeline",
@@ -152,6 +198,11 @@ impl Span {
 }
 
 impl History<'_> {
+    /// Returns whether equal requests prove that the span and the member's log have one history.
+    pub fn shares_entries_with(&self, archive: Archive<'_>, span: &Span) -> Result<bool, Error> {
+        Ok(self.compare(archive, span)? == Match::Proven)
+    }
+
     fn relation(&self, (span, found): Candidate<'_>) -> Relation {
         let last = span.last;
         if found == Match::Foreign {
