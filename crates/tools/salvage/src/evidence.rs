@@ -14,7 +14,7 @@ use store::{Member, Members};
 
 use crate::replay::Replayed;
 use crate::traces::Traces;
-use crate::{Input, Position, Report, Result, keys, requests};
+use crate::{Input, Position, Report, Result, SnapshotOrigin, keys, requests};
 
 /// Older trees have hardly any pages left.
 const TREES_MAX: usize = 6;
@@ -89,6 +89,8 @@ pub struct Evidence {
     pub(crate) files: Vec<Arc<Wreck>>,
     /// The trees of both, the newest first.
     pub(crate) trees: Vec<Tree>,
+    /// The tree of the older snapshot, with the index that it claims.
+    pub(crate) snapshot: Option<Tree>,
     /// The highest revision of a record on any page, and the highest index in a name.
     pub(crate) revision: i64,
     named_index: u64,
@@ -99,8 +101,23 @@ pub struct Evidence {
 }
 
 impl Evidence {
-    /// Reads all files.
+    /// Reads all files. Fails if they contain no data.
     pub fn read(input: Input) -> Result<Evidence> {
+        let evidence = Evidence::read_any(input)?;
+        evidence.check_has_data()?;
+        Ok(evidence)
+    }
+
+    /// Fails if nothing is left of the database and the log.
+    pub fn check_has_data(&self) -> Result<()> {
+        if self.trees.is_empty() && self.revision == 0 && self.log.last().0.0 == 0 {
+            return Err("the files contain no data of etcd; check the path, or restore a backup".into());
+        }
+        Ok(())
+    }
+
+    /// Like [`Evidence::read`], also for files without data, which a backup can replace.
+    pub fn read_any(input: Input) -> Result<Evidence> {
         let (disk, mut named_index) = (input.disk.clone(), 0);
         let progress = (input.progress)("reading the log", 0);
         let Reading { log, findings } = Reading::of(disk.clone(), &input.database, input.wal_dir.as_deref())?;
@@ -122,6 +139,7 @@ impl Evidence {
             log,
             files: Vec::new(),
             trees: Vec::new(),
+            snapshot: None,
             revision: 0,
             named_index,
             before_lost_commit: None,
@@ -132,13 +150,13 @@ impl Evidence {
         [&input.database, &received]
             .into_iter()
             .filter(|path| disk.exists(path))
-            .try_for_each(|path| evidence.add_file(path))?;
+            .try_for_each(|path| evidence.add_file(path, false))?;
         if let Some(path) = &input.snapshot {
             let (known, own) = (
                 evidence.trees.len(),
                 evidence.log.ids.map(|(id, _)| id.0).or(evidence.members().voters().next()),
             );
-            evidence.add_file(path)?;
+            evidence.add_file(path, input.snapshot_origin != SnapshotOrigin::Unknown)?;
             if !evidence
                 .trees
                 .get(known)
@@ -150,22 +168,22 @@ impl Evidence {
                 )
                 .into());
             }
+            evidence.snapshot = Some(evidence.trees[known].clone());
             // A restore keeps ids and counts the entries anew, so the index of a snapshot may belong to another log.
-            if input.wal_dir.is_some() && !requests::leads_to(&evidence.log, &evidence.trees[known]) {
+            let is_of_log = input.snapshot_origin == SnapshotOrigin::BackupOfLog
+                || requests::leads_to(&evidence.log, &evidence.trees[known]);
+            if input.wal_dir.is_some() && !is_of_log {
                 evidence.trees[known..].iter_mut().for_each(|tree| (tree.index, tree.is_proven) = (0, false));
             }
-        }
-        if evidence.trees.is_empty() && evidence.revision == 0 && evidence.log.last().0.0 == 0 {
-            return Err("the files contain no data of etcd; check the path, or restore a backup".into());
         }
         evidence.trees.sort_by_key(|tree| Reverse(tree.index));
         Ok(evidence)
     }
 
-    fn add_file(&mut self, path: &Path) -> Result<()> {
+    fn add_file(&mut self, path: &Path, is_backup: bool) -> Result<()> {
         let source = Source::open(&*self.input.disk, path)?;
-        let is_proven =
-            source.has_hash && source.read(|_| Ok(())).and_then(|hash| source.check(hash)).is_ok();
+        let is_proven = is_backup
+            || source.has_hash && source.read(|_| Ok(())).and_then(|hash| source.check(hash)).is_ok();
         let file = Arc::new(Wreck::new(self.input.disk.open(path, Open::read())?));
         let mut trees =
             Vec::from_iter(file.stored_roots().into_iter().map(|root| Tree::new(&file, root, is_proven)));
@@ -176,8 +194,8 @@ impl Evidence {
             && newest.as_ref().is_some_and(|tree| tree.term == 1);
         if is_proven || is_unused {
             trees.truncate(1);
-            for tree in trees.iter().filter(|_| self.files.is_empty()) {
-                self.revision = tree.compacted;
+            for tree in trees.iter().filter(|_| is_backup || self.files.is_empty()) {
+                self.revision = self.revision.max(tree.compacted);
                 file.walk(&tree.root, Bucket::Key, &mut |record| {
                     self.revision =
                         self.revision.max(keys::decode(&record).map_or(0, |(key, _)| key.revision.main));
@@ -321,6 +339,11 @@ impl Evidence {
             ))
         });
         starts
+    }
+
+    /// Returns whether the member has found that its database lacks records, or differs from that of others.
+    pub(crate) fn is_known_wrong(&self) -> bool {
+        self.findings.calling_for(Purpose::Salvage, Action::Warn).any(|doubt| doubt.finding == Finding::Wrong)
     }
 
     pub(crate) fn is_reached_by(&self, replayed: &Replayed) -> bool {

@@ -83,7 +83,7 @@ impl Trail {
 }
 
 /// Returns the last entry that the log lacks.
-fn last_gap(evidence: &Evidence) -> u64 {
+pub fn last_gap(evidence: &Evidence) -> u64 {
     evidence.log.gaps_after(0).last().map_or(0, |gap| *gap.end())
 }
 

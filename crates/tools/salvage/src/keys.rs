@@ -223,7 +223,7 @@ impl<'a> Keys<'a> {
     }
 
     /// Returns the revision of the record, or `None` if it is no use.
-    fn add(&mut self, file: &'a Wreck, record: &Record<'_>, doubt: Option<Finding>) -> Option<Revision> {
+    pub fn add(&mut self, file: &'a Wreck, record: &Record<'_>, doubt: Option<Finding>) -> Option<Revision> {
         let (RecordKey { revision, tombstone }, kv) = decode(record)?;
         let is_better = |known: &Version<'_>| {
             (revision, rank(record.integrity)) > (known.revision, rank(known.integrity))

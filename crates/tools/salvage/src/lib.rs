@@ -5,6 +5,7 @@
 //! `evidence` reads what is left. `replay` applies the log to the most trustworthy tree. `traces` reveals trees that
 //! only look whole. If no replay reaches the end, `keys`, `tables` and `history` piece together the rest.
 //! `repairs` finds copies of records that fail their checksums, and `lost` deals with values that have no copy.
+//! `stale` finds keys that a whole tree has lost.
 
 mod evidence;
 mod history;
@@ -15,6 +16,7 @@ mod repairs;
 mod replay;
 mod report;
 mod requests;
+mod stale;
 mod survivor;
 mod tables;
 mod traces;
@@ -25,6 +27,7 @@ use std::sync::Arc;
 use disk::{Disk, MemDisk, Open};
 
 pub use self::evidence::Evidence;
+use self::evidence::Tree;
 use self::keys::Keys;
 use self::repairs::Repairs;
 use self::replay::Replayed;
@@ -49,10 +52,23 @@ pub struct Input {
     pub wal_dir: Option<PathBuf>,
     /// An older snapshot of the same cluster.
     pub snapshot: Option<PathBuf>,
+    /// Where that snapshot comes from.
+    pub snapshot_origin: SnapshotOrigin,
     /// Whether authentication is turned off if its users are lost.
     pub drops_lost_auth: bool,
     /// Shows progress.
     pub progress: Progress,
+}
+
+/// What is known about [`Input::snapshot`] apart from its contents.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SnapshotOrigin {
+    /// Nothing. The file is trusted only if it ends with a valid hash.
+    Unknown,
+    /// It was built from a continuous backup, whose hashes were verified.
+    Backup,
+    /// Like `Backup`, and the log of the member has the same entries as that backup.
+    BackupOfLog,
 }
 
 impl Input {
@@ -64,6 +80,7 @@ impl Input {
             database,
             wal_dir,
             snapshot: None,
+            snapshot_origin: SnapshotOrigin::Unknown,
             drops_lost_auth: false,
             progress: |_, _| Box::new(drop),
         }
@@ -86,6 +103,7 @@ impl Evidence {
     fn write_best(&self, out: &Path) -> Result<Report> {
         let mut report = Report { term: self.last_term(), ..Report::default() };
         let replayed = self.replay_best(out, &mut report)?;
+        let replayed = replayed.map(|own| self.prefer_snapshot(own, out)).transpose()?;
         report.last_revision = replayed.as_ref().map_or(0, |replayed| replayed.revision).max(self.revision);
         self.explain_end(replayed.as_ref(), &mut report);
         // A lost end of the log may have enabled authentication.
@@ -102,6 +120,10 @@ impl Evidence {
         let tables = tables::gather(self, replayed.as_ref().filter(|_| is_current), &mut report)?;
         let has_same_tables = doubts == report.doubts.len();
         let mut keys = Keys::gather(self, replayed.as_ref(), is_current, &mut report);
+        if is_current {
+            stale::fill_from_log(self, &tables, &mut keys, &mut report)?;
+        }
+        stale::fill_from_snapshot(self, replayed.as_ref(), &mut keys, &mut report);
         if !is_current {
             history::follow(self, &tables, &mut keys, &mut report)?;
         }
@@ -120,6 +142,33 @@ impl Evidence {
         }
         patch::write(self, keys, &tables, out, &mut report)?;
         Ok(report.conclude(Verdict::Lossy))
+    }
+
+    /// Replaces the replay of the member's `own` tree with that of the snapshot, which has no stale pages. The log may
+    /// have no write that ties it to the snapshot, so both replays must end with the same revision, leases and users.
+    fn prefer_snapshot(&self, own: Replayed, out: &Path) -> Result<Replayed> {
+        let is_continued = |tree: &&Tree| {
+            let reaches_end = tree.index > 0 && self.log.reach(tree.index) == own.index;
+            tree.is_proven && reaches_end && !self.log.contradicts(tree.index, tree.term)
+        };
+        let Some(tree) = self.snapshot.as_ref().filter(is_continued).filter(|_| !own.is_proven) else {
+            return Ok(own);
+        };
+
+        let disk = &self.input.disk;
+        let second = out.with_extension("second");
+        let agrees = |other: &Replayed| {
+            let has_same_end = (other.index, other.revision) == (own.index, own.revision);
+            other.is_proven && has_same_end && tables::are_equal(&other.tree, &own.tree)
+        };
+        if let Some(other) = replay::run(self, Some(tree), &second)?.filter(agrees) {
+            disk.rename(&second, out)?;
+            return Ok(other);
+        }
+        if disk.exists(&second) {
+            disk.remove(&second)?;
+        }
+        Ok(own)
     }
 
     /// Replays the log on the best tree. The last commit is the one that a disk tears, so the commit before it must agree.

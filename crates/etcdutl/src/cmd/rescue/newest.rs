@@ -2,10 +2,11 @@
 use std::path::Path;
 use std::time::Duration;
 
+use backend::{Backend, Bucket};
 use backup::{Error, History, Mark, Relation, Replay, Span, Target};
 use cli::flag::{Flag, flag};
 use cli::{Failure, Flags, Kind};
-use salvage::{Evidence, Position};
+use salvage::{Evidence, Position, SnapshotOrigin};
 
 use super::failure;
 use crate::cmd::backup::{Backup, work};
@@ -28,6 +29,8 @@ pub struct Newest {
     backup: Backup,
     span: Span,
     pub relation: Relation,
+    /// Whether the log of the member has the same entries.
+    is_of_log: bool,
 }
 
 impl Newest {
@@ -76,7 +79,9 @@ impl Newest {
                 span.timeline
             );
         }
-        Ok(Some(Newest { backup, span, relation }))
+        let is_of_log =
+            member.shares_entries_with(backup.archive(), &span).map_err(|error| unreadable(&error))?;
+        Ok(Some(Newest { backup, span, relation, is_of_log }))
     }
 
     pub fn end(&self) -> Position {
@@ -124,6 +129,29 @@ impl Newest {
         let checked = check(replay.store())?;
         replay.finish()?;
         Ok(checked)
+    }
+
+    /// Builds the database at `db` as a state to which the log of the member can be applied.
+    pub fn write_for_replay(&self, db: &Path) -> salvage::Result<SnapshotOrigin> {
+        let (revision, alarms) = self.write(db, |store| {
+            let alarms = store.backend().range(Bucket::Alarm, b"", None).collect::<Result<Vec<_>, _>>()?;
+            Ok((store.revision(), alarms))
+        })?;
+
+        // A restore removes the alarms, but they decide whether the next entries were refused.
+        if !alarms.is_empty() {
+            let scratch = work::scratch(db.into());
+            let mut backend = Backend::open(scratch.disk, db, scratch.options)?;
+            for (key, value) in alarms {
+                backend.put(Bucket::Alarm, key, value);
+            }
+            backend.commit()?;
+        }
+
+        if revision != self.span.last.revision {
+            return Ok(SnapshotOrigin::Unknown);
+        }
+        Ok(if self.is_of_log { SnapshotOrigin::BackupOfLog } else { SnapshotOrigin::Backup })
     }
 }
 

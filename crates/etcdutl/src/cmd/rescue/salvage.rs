@@ -91,10 +91,13 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     }
     input.snapshot = flags.changed("snapshot").then(|| flags.text("snapshot").into());
     input.drops_lost_auth = flags.is_on("without-auth");
-    let evidence = Evidence::read(input.clone()).map_err(failure)?;
+    let evidence = Evidence::read_any(input.clone()).map_err(failure)?;
     let backup = Newest::find(flags, &evidence)?;
     backup.iter().for_each(|backup| eprintln!("The backup ends with {}.", backup.end()));
     let copies = Copies { input, evidence: &evidence, backup: backup.as_ref() };
+    if copies.newer_backup().is_none() {
+        evidence.check_has_data().map_err(failure)?;
+    }
     if flags.is_on("dry-run") {
         let dir = work::temporary_dir(&std::env::temp_dir())?;
         print(&copies.salvage(&dir.path().join("db"), |_| Ok(())).map_err(failure)?, is_json);
@@ -205,28 +208,52 @@ impl Copies<'_> {
             });
         }
         let alone = self.evidence.salvage(db);
-        let is_whole = alone.as_ref().is_ok_and(|report| report.verdict != Verdict::Lossy);
-        let Some(backup) = self.backup.filter(|_| !is_whole && self.input.snapshot.is_none()) else {
-            return alone;
-        };
+        let verdict = alone.as_ref().map_or(Verdict::Lossy, |report| report.verdict);
+        // A database that passes all checks can still have a stale page, so only an exact result needs no backup.
+        let Some(backup) = self.backup.filter(|_| verdict != Verdict::Exact) else { return alone };
 
-        self.fill_gaps(db, backup).or_else(|error| {
-            let _ = std::fs::remove_file(db);
-            let mut report = self.evidence.salvage(db)?;
-            report.doubts.push(format!("The backup could not fill the gaps: {error}."));
-            Ok(report)
-        })
+        let _ = std::fs::remove_file(db);
+        let error = match self.continue_backup(db, backup) {
+            // The operator's snapshot may fill gaps that the backup cannot.
+            Ok(report) if report.verdict == Verdict::Lossy && self.input.snapshot.is_some() => None,
+            Ok(report) => return Ok(report),
+            Err(error) => Some(error),
+        };
+        if let Some(error) = &error {
+            // An outage must not cost keys that a dry run has promised.
+            let may_pass =
+                error.downcast_ref::<backup::Error>().is_some_and(|error| !error.is_of_one_object());
+            if may_pass && verdict == Verdict::Lossy {
+                return Err(format!(
+                    "the backup cannot be used: {error}. To go on without it, add --backup-url="
+                )
+                .into());
+            }
+            eprintln!(
+                "Warning: the backup cannot be used: {}.",
+                kubernetes::printable_line(error.to_string().as_bytes())
+            );
+        }
+
+        let _ = std::fs::remove_file(db);
+        let mut report = self.evidence.salvage(db)?;
+        // The error can name a temporary file, and repeated dry runs must give the same report.
+        report
+            .doubts
+            .extend(error.map(|_| "The backup could not fill the gaps; run 'etcdutl backup verify'.".into()));
+        Ok(report)
     }
 
-    /// Salvages the files with an older backup, which the log may bring up to date.
-    fn fill_gaps(&self, db: &Path, backup: &Newest) -> salvage::Result<Report> {
+    /// Salvages the files with an older backup. If the log continues the backup, the member's database is not needed.
+    fn continue_backup(&self, db: &Path, backup: &Newest) -> salvage::Result<Report> {
         let older = db.with_extension("backup");
-        let report = backup.write(&older, |_| Ok(())).and_then(|()| {
-            let _ = std::fs::remove_file(db);
-            Evidence::read(Input { snapshot: Some(older.clone()), ..self.input.clone() })?.salvage(db)
+        let report = backup.write_for_replay(&older).and_then(|snapshot_origin| {
+            let input = Input { snapshot: Some(older.clone()), snapshot_origin, ..self.input.clone() };
+            Evidence::read(input)?.salvage(db)
         });
         let _ = std::fs::remove_file(older);
-        report
+        // The base of a backup is a copy of a member's database, and may have inherited a stale page.
+        report.map(|report| Report { verdict: report.verdict.max(Verdict::Complete), ..report })
     }
 }
 
