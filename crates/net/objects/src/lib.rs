@@ -19,6 +19,7 @@ use tokio::sync::{Semaphore, watch};
 
 use bucket::Bucket;
 pub use bucket::Environment;
+pub use mount::missing_mount;
 
 /// Larger objects are not read. Only a single entry can make an object larger than a few megabytes.
 const OBJECT_BYTES_MAX: usize = 1 << 30;
@@ -90,7 +91,9 @@ impl Remote {
     /// Fails if the system's configuration puts a directory on a file system that is not mounted.
     pub fn check_configured_mount(&self) -> Result<(), Error> {
         let Place::Directory(root) = &self.place else { return Ok(()) };
-        if let Some(point) = self.run(self.access(root.clone(), |root| Ok(mount::missing_mount(root))))? {
+        if let Some(point) =
+            self.run(self.access(root.clone(), |root| Ok(mount::missing_backup_mount(root))))?
+        {
             return Err(Error::Failed(format!(
                 "{} is in /etc/fstab or a mount unit, but is not mounted",
                 point.display()
