@@ -8,9 +8,11 @@ use backend::{Bucket, Error, ReadTx, schema};
 use bytes::Bytes;
 use cli::failure::{Failure, code};
 use cli::{Flags, Format};
+use disk::OsDisk;
 use mvcc::RecordKey;
 use prost::Message;
 use proto::mvccpb::KeyValue;
+use restore::source::Source;
 use serde::Serialize;
 
 use crate::print::{Column, print};
@@ -48,6 +50,7 @@ fn status(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     file::exists(&path)?;
     let format = Format::from_flags(flags)?;
     let status = Status::of(&path, flags)?;
+    check_hash(&path)?;
     print(
         format,
         &status,
@@ -59,6 +62,23 @@ fn status(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
             Column::new("VERSION", "Version", &status.version),
         ],
     )
+}
+
+/// Checks the hash at the end of a snapshot, as a restore does. The database of a data directory has none.
+fn check_hash(path: &Path) -> Result<(), Failure> {
+    let source = Source::open(&OsDisk, path)?;
+    if !source.has_hash {
+        return Ok(());
+    }
+    let progress = progress::bytes("checking the hash", source.len());
+    let hash = source.read(|part| {
+        progress.add(part.len() as u64);
+        Ok(())
+    })?;
+    source.check(hash).map_err(|error| {
+        let advice = "use another snapshot, or restore this one with --skip-hash-check if you have edited it";
+        Failure::new(code::GENERAL, format!("{}: {error}; {advice}", path.display()))
+    })
 }
 
 impl Status {
