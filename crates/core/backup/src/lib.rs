@@ -10,6 +10,7 @@
 mod archive;
 mod catalog;
 mod clock;
+mod cross_check;
 mod envelope;
 mod error;
 mod keys;
@@ -31,6 +32,7 @@ pub use error::Error;
 pub use keys::Keys;
 pub use lineage::{History, Relation};
 pub use marks::Marks;
+pub use name::is_backup_folder;
 pub use record::{ApplyOptions, Carryover, Mark, Position};
 pub use replay::{Event, Replay, Scratch};
 pub use selection::Target;

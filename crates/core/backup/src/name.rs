@@ -44,6 +44,18 @@ pub fn is_unrelated(text: &str) -> bool {
     }
 }
 
+/// Returns whether a folder, given by its path from the top of the backup, can have objects. `exists` looks for an object.
+pub fn is_backup_folder(path: &str, exists: impl Fn(&str) -> bool) -> bool {
+    let (top, kind) = path.split_once('/').unwrap_or((path, ""));
+    if top == TIMELINES {
+        return kind.is_empty();
+    }
+    let start = format!("{TIMELINES}/{top}");
+    // A timeline may have lost its first object, but a number as high as 202603 is more likely a date.
+    let is_timeline = Name::parse(&start).is_some() && (top.starts_with('0') || exists(&start));
+    is_timeline && matches!(kind, "" | "log" | "bases" | "parts")
+}
+
 impl Name {
     pub fn parse(text: &str) -> Option<Name> {
         // The limit leaves room to count on.

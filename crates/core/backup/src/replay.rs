@@ -14,7 +14,7 @@ use store::{Digest, Store};
 use crate::archive::Logs;
 use crate::name::Name;
 use crate::record::{Base, Link, Log};
-use crate::{Archive, Error, Mark, Span, Target, clock};
+use crate::{Archive, Error, Mark, Span, Target, clock, cross_check};
 
 /// Parts of a base that are fetched at the same time.
 const PARTS_MAX: usize = 4;
@@ -46,6 +46,12 @@ pub enum Event<'a> {
     Advanced(u64),
     /// A base is not usable, and another one is tried.
     SkippedBase(&'a Error),
+    /// The base with this number is about to be compared with the replay of an older one.
+    Comparing(u64),
+    /// A base has this problem, so the older base with this number and its log take its place.
+    ReplacedBase(&'a Error, u64),
+    /// A base has this problem, but no older one can take its place.
+    KeptBase(&'a Error),
     /// An entry has changed keys. The store still has their earlier values.
     Changed(Mark, &'a EventBatch, &'a Store),
 }
@@ -60,8 +66,12 @@ pub struct Replay<'a> {
     log: Log,
     link: Link,
     time_ms: u64,
-    has_diverged: bool,
+    missed_mark: Option<Mark>,
 }
+
+/// Restores the state at the mark of a base.
+type OpenBase<'a> =
+    fn(Archive<'a>, &'a Span, &Base, &Scratch, &mut dyn FnMut(Event<'_>)) -> Result<Replay<'a>, Error>;
 
 impl Scratch {
     fn error(&self, error: impl Display) -> Error {
@@ -73,8 +83,31 @@ impl Scratch {
 }
 
 impl<'a> Replay<'a> {
-    /// Restores `target` from the newest usable base before it.
+    /// Restores `target` from the newest usable base before it. If that base has damage of the member that wrote it, takes
+    /// an older base and its log.
     pub fn to(
+        archive: Archive<'a>,
+        span: &'a Span,
+        target: Target,
+        scratch: &Scratch,
+        observer: &mut dyn FnMut(Event<'_>),
+    ) -> Result<Replay<'a>, Error> {
+        Replay::restore(cross_check::open, archive, span, target, scratch, observer)
+    }
+
+    /// Like [`Replay::to`], but trusts each base that can be opened.
+    pub fn without_cross_check(
+        archive: Archive<'a>,
+        span: &'a Span,
+        target: Target,
+        scratch: &Scratch,
+        observer: &mut dyn FnMut(Event<'_>),
+    ) -> Result<Replay<'a>, Error> {
+        Replay::restore(Replay::open, archive, span, target, scratch, observer)
+    }
+
+    fn restore(
+        open: OpenBase<'a>,
         archive: Archive<'a>,
         span: &'a Span,
         target: Target,
@@ -99,7 +132,7 @@ impl<'a> Replay<'a> {
         let mut equal = after.iter().rev().filter(|base| target == Target::Revision(base.mark.revision));
         let mut base = before.next().unwrap_or(&span.bases[0]);
         loop {
-            let (error, is_of_base) = match Replay::open(archive, span, base, scratch, observer) {
+            let (error, is_of_base) = match open(archive, span, base, scratch, observer) {
                 Err(error) => (error, true),
                 Ok(mut replay) => match replay.advance(target, observer) {
                     Ok(()) => return replay.check_reached(target).map(|()| replay),
@@ -144,8 +177,9 @@ impl<'a> Replay<'a> {
         let (scratch, link, time_ms) = (scratch.clone(), base.after.clone(), base.mark.time_ms);
         let logs = Logs::new(archive, span.timeline, link.number + 1..=span.last_log);
         let mut replay =
-            Replay { logs, span, scratch, store, log: Log::default(), link, time_ms, has_diverged: false };
+            Replay { logs, span, scratch, store, log: Log::default(), link, time_ms, missed_mark: None };
         replay.advance(Target::Index(base.mark.index), observer)?;
+        replay.compare_with_mark(base.mark, observer);
         Ok(replay)
     }
 
@@ -158,6 +192,11 @@ impl<'a> Replay<'a> {
     pub fn mark(&self) -> Mark {
         let (index, term) = (self.store.consistent_index(), self.store.consistent_term());
         Mark { index, term, revision: self.store.revision(), time_ms: self.time_ms }
+    }
+
+    /// Returns the first mark at which the replay had another revision than the member that recorded it.
+    pub fn missed_mark(&self) -> Option<Mark> {
+        self.missed_mark
     }
 
     /// Applies entries up to `target`, or to the end of the span.
@@ -185,17 +224,17 @@ impl<'a> Replay<'a> {
             if let Some(events) = self.apply(&wal::codec::entry_from_proto(entry))? {
                 observer(Event::Changed(self.mark(), &events, &self.store));
             }
-            self.compare_with_mark(index, observer);
+            if let Ok(at) = self.log.marks.binary_search_by_key(&index, |mark| mark.index) {
+                self.compare_with_mark(self.log.marks[at], observer);
+            }
         }
         Ok(())
     }
 
     /// A difference is no error, because the mark may be the one that is wrong.
-    fn compare_with_mark(&mut self, index: u64, observer: &mut dyn FnMut(Event<'_>)) {
-        let Ok(at) = self.log.marks.binary_search_by_key(&index, |mark| mark.index) else { return };
-        let mark = self.log.marks[at];
-        if mark.revision != self.store.revision() && !self.has_diverged {
-            self.has_diverged = true;
+    fn compare_with_mark(&mut self, mark: Mark, observer: &mut dyn FnMut(Event<'_>)) {
+        if mark.revision != self.store.revision() && self.missed_mark.is_none() {
+            self.missed_mark = Some(mark);
             observer(Event::Diverged(mark, self.store.revision()));
         }
     }

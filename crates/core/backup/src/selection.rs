@@ -28,6 +28,23 @@ impl Span {
         (is_restored || is_continued) && has_ended && first.revision >= last.revision
     }
 
+    /// Returns the part of this span that begins with the base `number`, without any other base.
+    pub fn with_only_base(&self, number: u64, target: Target) -> Result<Span, Error> {
+        let Some(base) = self.bases.iter().find(|base| base.number == number) else {
+            let numbers = Vec::from_iter(self.bases.iter().map(|base| base.number.to_string())).join(", ");
+            return Err(Error::NotCovered(format!(
+                "base {number} is not usable; give --base one of {numbers}"
+            )));
+        };
+        let span = Span { first: base.mark, bases: vec![base.clone()], ..self.clone() };
+        if !span.contains(target) {
+            return Err(Error::NotCovered(format!(
+                "base {number} is newer than this moment; give a lower --base"
+            )));
+        }
+        Ok(span)
+    }
+
     fn contains(&self, target: Target) -> bool {
         let Span { first, last, .. } = self;
         match target {

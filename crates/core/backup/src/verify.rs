@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::name::Name;
-use crate::{Archive, Catalog, Error, Event, Replay, Scratch, Target};
+use crate::{Archive, Catalog, Error, Event, Replay, Scratch, Target, cross_check};
 
 /// The result of [`verify`].
 #[derive(Debug, Default)]
@@ -36,12 +36,8 @@ pub fn verify(
             let end = span.bases.get(at + 1).map_or(span.last.index, |next| next.mark.index);
             let checked = Replay::open(archive, span, base, scratch, observer).and_then(|mut replay| {
                 let digest = replay.digest(base)?;
-                let parts =
-                    replayed.as_ref().map(|replayed| digest.differences(replayed)).unwrap_or_default();
-                if !parts.is_empty() {
-                    let what =
-                        format!("differs in {} from the replay of the previous base", parts.join(", "));
-                    report.problems.push(Error::damaged(base.name(), what));
+                if let Some(replayed) = &replayed {
+                    report.problems.extend(cross_check::compare(base, &digest, replayed).err());
                 }
                 replay.advance(Target::Index(end), observer)?;
                 report.bases += 1;

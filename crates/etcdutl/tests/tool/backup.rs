@@ -70,6 +70,19 @@ pub fn timelines(dir: &Path) -> Vec<u64> {
     tool(dir, "list", &[]).as_array().unwrap().iter().map(|span| span["timeline"].as_u64().unwrap()).collect()
 }
 
+/// Checks that two competing timelines are whole, and that `verify` asks for one of them, as a restore does.
+pub fn assert_only_the_choice_of_a_timeline_fails(dir: &Path) {
+    let (out, err, code) = try_tool(dir, "verify", &[]);
+    assert!(code == 1 && out.contains("choose one with --timeline"), "{out}{err}");
+    assert_eq!(out.matches("problem: ").count(), 1, "{out}");
+    for timeline in [1, 2] {
+        assert_eq!(
+            tool(dir, "verify", &[&format!("--timeline={timeline}")])["reached"]["timeline"],
+            timeline
+        );
+    }
+}
+
 #[test]
 fn backup_has_no_gap_after_crashes_and_equals_the_cluster() {
     let scratch = tempfile::tempdir().unwrap();
@@ -152,7 +165,12 @@ fn stop_ships_the_rest_and_a_clone_gets_its_own_timeline() {
         let (out, err, code) = try_run(etcdutl(), &[&salvage[..], &[timeline]].concat(), dir);
         assert_eq!((code, out.contains("The data is that of the backup")), (0, is_replaced), "{out}{err}");
     }
-    tool(dir, "verify", &[]);
+    // Whether the clone seems to continue the original depends on the moment of its first base.
+    if try_tool(dir, "export", &["latest.db"]).2 == 0 {
+        tool(dir, "verify", &[]);
+    } else {
+        assert_only_the_choice_of_a_timeline_fails(dir);
+    }
 }
 
 #[test]

@@ -2,13 +2,20 @@
 
 use std::fs;
 use std::path::Path;
+use std::sync::Arc;
 
+use backend::{Backend, Bucket};
 use cluster::eventually;
 use cluster::namespace::Namespace;
 use cluster::{Cluster, Setup, process};
+use prost::Message;
+use proto::mvccpb::KeyValue;
 
-use super::backup::{health, prepare, start, timelines, tool, try_tool, url, wait_shipped};
-use super::fixture::{balsa, ctl, run};
+use super::backup::{
+    assert_only_the_choice_of_a_timeline_fails, health, prepare, start, timelines, tool, try_tool, url,
+    wait_shipped,
+};
+use super::fixture::{balsa, ctl, etcdutl, run};
 
 fn wait_logged(cluster: &Cluster, member: usize, text: &str) {
     eventually(text, || fs::read_to_string(&cluster.members[member].log).unwrap().contains(text));
@@ -193,6 +200,7 @@ fn member_that_came_back_empty_is_not_the_latest() {
     wait_shipped(&cluster);
     let (_, err, code) = try_tool(dir, "export", &["s.db"]);
     assert!(code == 1 && err.contains("choose one with --timeline") && err.contains(" 1-3 "), "{err}");
+    assert_only_the_choice_of_a_timeline_fails(dir);
 }
 
 #[test]
@@ -205,7 +213,7 @@ fn drill_beside_an_idle_cluster_is_not_the_latest() {
     wait_logged(&cluster, 0, "timeline 2 of the backup has another history");
     assert!(try_tool(dir, "export", &["s.db"]).1.contains("choose one with --timeline"));
     assert!(try_tool(dir, "log", &["--one-history"]).1.contains("choose one with --timeline"));
-    tool(dir, "verify", &[]);
+    assert_only_the_choice_of_a_timeline_fails(dir);
 }
 
 #[test]
@@ -238,4 +246,65 @@ fn members_restored_to_different_states_refuse_each_other() {
     cluster.members.iter_mut().for_each(|member| member.wait_healthy().unwrap());
     wait_shipped(&cluster);
     assert_eq!(tool(dir, "export", &["s.db"])["revision"], 1_000_000_003);
+}
+
+/// Starts a member whose backup has the key `original`, but whose database calls it `damaged`, with valid checksums.
+fn start_with_unnoticed_damage(dir: &Path) -> Cluster {
+    let mut cluster = start_filled(dir);
+    ctl(&cluster, &["put", "original", "x"]);
+    wait_shipped(&cluster);
+    cluster.members[0].stop().unwrap();
+
+    let db = cluster.members[0].data_dir.join("member/snap/db");
+    let mut backend = Backend::open(Arc::new(disk::OsDisk), &db, Default::default()).unwrap();
+    let (revision, record) = backend.range(Bucket::Key, &[], None).last().unwrap().unwrap();
+    let damaged = KeyValue { key: "damaged".into(), ..KeyValue::decode(&record[..]).unwrap() };
+    backend.put(Bucket::Key, revision.to_vec().into(), damaged.encode_to_vec().into());
+    backend.commit().unwrap();
+    drop((revision, record, backend));
+
+    cluster.restart(0).unwrap();
+    cluster
+}
+
+/// Lets the member upload at least two more bases, and stops it.
+fn add_bases(dir: &Path, cluster: &mut Cluster) {
+    cluster.members[0].stop().unwrap();
+    cluster.members[0].variables.push(("ETCD_BACKUP_BASE_INTERVAL".into(), "200ms".into()));
+    cluster.restart(0).unwrap();
+    eventually("a third base", || {
+        ctl(cluster, &["put", "a", "x"]);
+        dir.join("backup/000001/bases/00000003").exists()
+    });
+    cluster.members[0].stop().unwrap();
+}
+
+#[test]
+fn older_base_and_its_log_replace_bases_with_the_damage_of_the_member() {
+    let scratch = tempfile::tempdir().unwrap();
+    let dir = scratch.path();
+    add_bases(dir, &mut start_with_unnoticed_damage(dir));
+    let keys = |file| run(etcdutl(), &["dump", "db", file, "--bucket=key"], dir);
+    assert!(try_tool(dir, "verify", &[]).0.contains("bases/00000002 differs in keys"));
+
+    let (_, err, code) = try_tool(dir, "restore", &["--data-dir=data", "--bump-revision=0"]);
+    assert!(code == 0 && err.contains("using base 1 and its log"), "{err}");
+    assert!(keys("data/member/snap/db").contains("original"));
+
+    tool(dir, "export", &["chosen.db", "--base=3"]);
+    assert!(keys("chosen.db").contains("damaged"));
+}
+
+#[test]
+fn replay_that_misses_a_write_fails_verify_and_replaces_no_base() {
+    let scratch = tempfile::tempdir().unwrap();
+    let dir = scratch.path();
+    let mut cluster = start_with_unnoticed_damage(dir);
+    ctl(&cluster, &["del", "damaged"]);
+    wait_shipped(&cluster);
+    let (out, _, code) = try_tool(dir, "verify", &[]);
+    assert!(code == 1 && out.contains("reaches revision 4 ") && out.contains("had revision 5 "), "{out}");
+
+    add_bases(dir, &mut cluster);
+    assert_eq!(tool(dir, "export", &["latest.db"]), tool(dir, "export", &["chosen.db", "--base=3"]));
 }

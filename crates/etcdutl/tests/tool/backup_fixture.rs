@@ -111,3 +111,44 @@ fn nested_backup_is_no_damage() {
     run(Path::new("sh"), &["-c", "cp -r backup events && mv events backup"], scratch.path());
     assert_eq!(tool(scratch.path(), "verify", &[])["bases"], 2);
 }
+
+#[test]
+fn verify_reaches_the_state_of_a_restore_and_fails_where_that_is_refused() {
+    let scratch = copy();
+    let dir = scratch.path();
+    let exported = tool(dir, "export", &["latest.db"]);
+    assert_eq!(tool(dir, "verify", &[])["reached"], exported);
+
+    fs::write(dir.join("backup/timelines/000002"), "").unwrap();
+    let (out, _, code) = try_tool(dir, "verify", &[]);
+    assert!(code == 1 && out.contains("the newest timeline has no usable base"), "{out}");
+    assert_eq!(tool(dir, "verify", &["--timeline=1"])["reached"], exported);
+}
+
+#[test]
+fn chosen_base_must_exist_and_precede_the_moment() {
+    let scratch = copy();
+    let dir = scratch.path();
+    assert_refused(dir, "--base=7", "one of 1, 2");
+    assert!(try_tool(dir, "export", &["s.db", "--base=2", "--at-revision=2"]).1.contains("a lower --base"));
+    assert!(try_tool(dir, "restore", &["--data-dir=data", "--base=1"]).0.contains(" --base=1 "));
+}
+
+#[test]
+fn snapshot_status_checks_the_hash_if_there_is_one() {
+    let scratch = copy();
+    let dir = scratch.path();
+    tool(dir, "export", &["s.db"]);
+    let status = |content: &[u8]| {
+        fs::write(dir.join("copy.db"), content).unwrap();
+        try_run(etcdutl(), &["snapshot", "status", "copy.db"], dir)
+    };
+    let mut snapshot = fs::read(dir.join("s.db")).unwrap();
+    let hash_offset = snapshot.len() - 32;
+    assert_eq!(status(&snapshot).2, 0);
+    assert_eq!(status(&snapshot[..hash_offset]).2, 0);
+
+    snapshot[hash_offset] ^= 1;
+    let (out, err, code) = status(&snapshot);
+    assert!(code == 1 && out.is_empty() && err.contains("copy.db: expected sha256"), "{out}{err}");
+}

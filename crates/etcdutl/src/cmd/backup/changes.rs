@@ -60,7 +60,9 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     let dir = work::temporary_dir(&std::env::temp_dir())?;
     let (scratch, start) = (work::scratch(dir.path().join("db")), Target::TimeMs(since_ms.saturating_sub(1)));
     for span in spans.iter().filter(|span| span.last.time_ms >= since_ms) {
-        let replay_to = |start| Replay::to(backup.archive(), span, start, &scratch, &mut work::progress());
+        let replay_to = |start| {
+            Replay::without_cross_check(backup.archive(), span, start, &scratch, &mut work::progress())
+        };
         let first = Target::Index(span.first.index);
         let mut replay = match replay_to(if since_ms <= span.first.time_ms { first } else { start }) {
             // After a wrong clock, more changes are better than none.

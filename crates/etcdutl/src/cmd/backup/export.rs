@@ -28,7 +28,7 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
         return Err(Failure::args(format!("{} exists; remove it or choose another name", path.display())));
     }
     let backup = Backup::open(flags, url)?.usable()?;
-    let span = backup.select(flags, target)?;
+    let span = &moment::narrow(flags, backup.select(flags, target)?, target)?;
     let dir = work::temporary_dir(disk::parent(&path))?;
     let scratch = work::scratch(dir.path().join("db"));
     let replay = Replay::to(backup.archive(), span, target, &scratch, &mut work::progress())?;

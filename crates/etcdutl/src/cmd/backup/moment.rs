@@ -30,6 +30,7 @@ pub const FLAGS: &[Flag] = &[
     ),
     flag("at-index", Kind::Uint, "0", "last Raft entry to include; changes of users have no revision"),
     super::TIMELINE,
+    flag("base", Kind::Uint, "0", "number of the base to begin with, without comparing it with older ones"),
 ];
 
 /// Returns the moment that [`FLAGS`] select.
@@ -41,6 +42,11 @@ pub fn target(flags: &Flags) -> Result<Target, Failure> {
         [false, false, true] => Ok(Target::Index(flags.uint("at-index"))),
         _ => Err(Failure::args("give only one of --at-revision, --at-time and --at-index")),
     }
+}
+
+/// Returns the part of `span` that `--base` selects.
+pub fn narrow(flags: &Flags, span: &Span, target: Target) -> Result<Span, backup::Error> {
+    if flags.changed("base") { span.with_only_base(flags.uint("base"), target) } else { Ok(span.clone()) }
 }
 
 /// Returns the Unix time in a flag, and reports how it was understood.

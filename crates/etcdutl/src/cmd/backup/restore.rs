@@ -59,12 +59,14 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
             "exactly a raised revision is marked as compacted; remove --mark-compacted",
         ));
     }
+    let span = &moment::narrow(flags, span, target)?;
+    let base = if flags.changed("base") { format!(" --base={}", flags.uint("base")) } else { String::new() };
     let mut mark = Mark::default();
     let mut replay = |db: &Path| {
         let replay =
             Replay::to(backup.archive(), span, target, &work::scratch(db.into()), &mut work::progress())?;
         mark = replay.mark();
-        replay.finish().map(|_| format!("--timeline={} --at-index={}", span.timeline, mark.index))
+        replay.finish().map(|_| format!("--timeline={} --at-index={}{base}", span.timeline, mark.index))
     };
     execute(&options, flags, Some(&mut |db, _| replay(db).map_err(|error| error.to_string())))?;
     let (text, mut json) = moment::describe(span, mark);
@@ -74,7 +76,7 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     } else {
         println!("Restored {text}");
         println!(
-            "All members need the same state: --timeline={} --at-index={} --bump-revision={bump}",
+            "All members need the same state: --timeline={} --at-index={}{base} --bump-revision={bump}",
             span.timeline, mark.index
         );
     }

@@ -1,17 +1,17 @@
 //! `etcdutl backup verify`
 
-use backup::{Error, Report};
+use backup::{Error, Event, Mark, Replay, Report, Scratch, Span, Target};
 use bytes::Bytes;
 use cli::failure::{Failure, code};
 use cli::{Flags, printable};
 use serde_json::json;
 
-use super::{Backup, TIMELINE, note_retired, wants_json, work};
+use super::{Backup, TIMELINE, moment, note_retired, wants_json, work};
 use crate::Command;
 
 pub static COMMAND: Command = Command {
     usage: "verify <url>",
-    about: "Replays the whole backup in TMPDIR and compares the results with its bases",
+    about: "Restores the latest state in TMPDIR, and compares all bases with the replayed log",
     flags: &[TIMELINE],
     run: Some(run),
     ..Command::DEFAULTS
@@ -20,11 +20,15 @@ pub static COMMAND: Command = Command {
 fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     let [url] = args else { return Err(Failure::args("backup verify requires the URL of the backup")) };
     let (is_json, mut backup) = (wants_json(flags)?, Backup::open(flags, url)?);
-    if flags.changed("timeline") {
-        backup.catalog.restrict(flags.uint("timeline"));
+    let timeline = flags.changed("timeline").then(|| flags.uint("timeline"));
+    if let Some(timeline) = timeline {
+        backup.catalog.restrict(timeline);
     }
     let dir = work::temporary_dir(&std::env::temp_dir())?;
     let scratch = work::scratch(dir.path().join("db"));
+
+    // The restore goes first, because retention may delete its base during the long replay.
+    let restored = restore_latest(&backup, timeline, &scratch);
     let Report { bases, entries, problems, retired } =
         backup::verify(backup.archive(), &backup.catalog, &scratch, &mut work::progress())?;
     note_retired(&retired);
@@ -33,32 +37,89 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
             "found no usable base; check the URL, --key-file and --timeline, or wait for the next upload";
         return Err(Failure::new(code::GENERAL, text));
     }
-    let text = match problems
-        .iter()
-        .all(|problem| matches!(problem, Error::Unreadable { .. } | Error::Archived(_)))
-    {
-        true => {
-            "the backup could not be checked completely; check --key-file, the storage classes and the version of etcdutl"
-        }
-        false if problems.iter().all(Error::is_stray) => {
-            "the backup is whole; move the foreign objects out of it"
-        }
-        false => {
-            "the backup has problems; save a snapshot now, and see 'etcdutl backup list' for what remains"
-        }
+
+    let restore_problem = match &restored {
+        Ok(restored) => restored.missed_mark.map(describe_loss),
+        // The problems of the objects explain why nothing is left.
+        Err(_) if backup.catalog.spans.is_empty() => None,
+        Err(error) => Some(printable(&format!("a restore of the latest state fails: {error}"))),
     };
-    let problems = Vec::from_iter(problems.iter().map(|problem| printable(&problem.to_string())));
+    let mut texts = Vec::from_iter(problems.iter().map(|problem| printable(&problem.to_string())));
+    texts.extend(restore_problem.clone());
+    let (reached_text, reached_json) =
+        restored.ok().map(|restored| moment::describe(restored.span, restored.mark)).unzip();
     if is_json {
-        println!(
-            "{}",
-            json!({"bases": bases, "entries": entries, "problems": problems, "retired_timelines": retired})
-        );
+        let json = json!({
+            "bases": bases,
+            "entries": entries,
+            "problems": texts,
+            "retired_timelines": retired,
+            "reached": reached_json,
+        });
+        println!("{json}");
     } else {
         println!("checked bases: {bases}, replayed entries: {entries}");
-        problems.iter().for_each(|problem| println!("problem: {problem}"));
-        if problems.is_empty() {
+        if let Some(reached) = reached_text {
+            println!("a restore reaches {reached}");
+        }
+        texts.iter().for_each(|problem| println!("problem: {problem}"));
+        if texts.is_empty() {
             println!("no problems found");
         }
     }
-    if problems.is_empty() { Ok(()) } else { Err(Failure::new(code::GENERAL, text)) }
+
+    match restore_problem {
+        None if problems.is_empty() => Ok(()),
+        Some(problem) if problems.iter().all(Error::is_stray) => Err(backup.ask(format!(
+            "{problem}\nIf the cluster still runs, save a snapshot now, and run 'etcdctl diagnostic'."
+        ))),
+        _ => Err(Failure::new(code::GENERAL, advise(&problems))),
+    }
+}
+
+/// The result of a trial restore.
+struct Restored<'a> {
+    span: &'a Span,
+    mark: Mark,
+    /// See [`Replay::missed_mark`].
+    missed_mark: Option<Mark>,
+}
+
+/// Selects and builds the state that `backup restore` gives by default.
+fn restore_latest<'a>(
+    backup: &'a Backup,
+    timeline: Option<u64>,
+    scratch: &Scratch,
+) -> Result<Restored<'a>, Error> {
+    let span = backup.catalog.select(timeline, Target::Latest)?;
+    // `backup::verify` compares all bases, and reports what these warnings would.
+    let mut progress = work::progress();
+    let mut observer = |event: Event<'_>| {
+        if !matches!(event, Event::Diverged(..) | Event::SkippedBase(_)) {
+            progress(event);
+        }
+    };
+    let replay = Replay::without_cross_check(backup.archive(), span, Target::Latest, scratch, &mut observer)?;
+    let restored = Restored { span, mark: replay.mark(), missed_mark: replay.missed_mark() };
+    replay.finish()?;
+    Ok(restored)
+}
+
+fn describe_loss(missed: Mark) -> String {
+    format!(
+        "a restore may lose writes: the cluster had revision {} at index {} ({}), but the entries lead to another one",
+        missed.revision,
+        missed.index,
+        moment::utc(missed.time_ms)
+    )
+}
+
+fn advise(problems: &[Error]) -> &'static str {
+    if problems.iter().all(|problem| matches!(problem, Error::Unreadable { .. } | Error::Archived(_))) {
+        "the backup could not be checked completely; check --key-file, the storage classes and the version of etcdutl"
+    } else if problems.iter().all(Error::is_stray) {
+        "the backup is whole; move the foreign objects out of it"
+    } else {
+        "the backup has problems; save a snapshot now, and see 'etcdutl backup list' for what remains"
+    }
 }

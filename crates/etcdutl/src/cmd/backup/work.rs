@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use backup::{Event, Scratch};
 use cli::failure::{Failure, code};
+use cli::printable;
 use cli::progress::{self, Progress};
 use disk::OsDisk;
 use tempfile::TempDir;
@@ -52,7 +53,24 @@ pub fn progress() -> impl FnMut(Event<'_>) {
         Event::Advanced(done) => bar.iter().for_each(|bar| bar.add(done)),
         Event::SkippedBase(error) => {
             bar = None;
-            eprintln!("Warning: {error}; trying another base");
+            eprintln!("Warning: {}; trying another base", printable(&error.to_string()));
+        }
+        Event::Comparing(number) => {
+            bar = None;
+            eprintln!(
+                "Checking base {number} against the older log; 'etcdutl backup restore --base={number}' skips this"
+            );
+        }
+        Event::ReplacedBase(error, number) => {
+            bar = None;
+            eprintln!("Warning: {}; using base {number} and its log instead", printable(&error.to_string()));
+        }
+        Event::KeptBase(error) => {
+            bar = None;
+            eprintln!(
+                "Warning: {}; no older base replaces it, so run 'etcdutl check' on the result",
+                printable(&error.to_string())
+            );
         }
         Event::Changed(..) => {}
     }

@@ -1,0 +1,107 @@
+//! Keeps the damage of a member's database out of a restore. A base copies such damage, but the log does not.
+
+use store::Digest;
+
+use crate::record::Base;
+use crate::{Archive, Error, Event, Replay, Scratch, Span, Target};
+
+/// The state at the mark of a base, as an older base and its log give it.
+struct Rebuilt<'a> {
+    replay: Replay<'a>,
+    digest: Digest,
+    older_base: u64,
+}
+
+/// Restores the state at the mark of `base`. Takes it from an older base if `base` is damaged or contradicts the log.
+pub(crate) fn open<'a>(
+    archive: Archive<'a>,
+    span: &'a Span,
+    base: &Base,
+    scratch: &Scratch,
+    observer: &mut dyn FnMut(Event<'_>),
+) -> Result<Replay<'a>, Error> {
+    let mut replay = Replay::open(archive, span, base, scratch, observer)?;
+    let digest = match replay.digest(base) {
+        // Members compare their databases before they publish a base, so a cluster is spared the replay of its whole log.
+        Ok(digest) if digest.voters.len() > 1 => return Ok(replay),
+        Err(error) if !error.is_of_one_object() => return Err(error),
+        digest => digest,
+    };
+
+    if older_bases(span, base).next().is_some() {
+        // All replays use the same file.
+        drop(replay);
+        observer(Event::Comparing(base.number));
+        if let Some(rebuilt) = rebuild(archive, span, base, scratch, observer)
+            && let Err(problem) = digest.clone().and_then(|digest| compare(base, &digest, &rebuilt.digest))
+        {
+            observer(Event::ReplacedBase(&problem, rebuilt.older_base));
+            return Ok(rebuilt.replay);
+        }
+        // Even an equal replay is discarded, because its file lacks the defragmentations and may exceed the quota.
+        replay = Replay::open(archive, span, base, scratch, observer)?;
+    }
+    if let Err(problem) = &digest {
+        observer(Event::KeptBase(problem));
+    }
+    Ok(replay)
+}
+
+/// Fails if the `digest` of a base differs from the state that was `replayed` up to its mark.
+pub(crate) fn compare(base: &Base, digest: &Digest, replayed: &Digest) -> Result<(), Error> {
+    let parts = digest.differences(replayed);
+    if parts.is_empty() {
+        return Ok(());
+    }
+    Err(Error::damaged(
+        base.name(),
+        format!("differs in {} from the replay of an older base", parts.join(", ")),
+    ))
+}
+
+fn older_bases<'a>(span: &'a Span, base: &Base) -> impl Iterator<Item = &'a Base> {
+    span.bases.iter().filter(|older| older.number < base.number && older.mark.index <= base.mark.index)
+}
+
+/// Replays up to the mark of `base`. Begins with the oldest base that leads there, because later ones may share the damage.
+fn rebuild<'a>(
+    archive: Archive<'a>,
+    span: &'a Span,
+    base: &Base,
+    scratch: &Scratch,
+    observer: &mut dyn FnMut(Event<'_>),
+) -> Option<Rebuilt<'a>> {
+    // These replays may be discarded, so their results must not pass for those of the restore.
+    let observer = &mut |event: Event<'_>| {
+        if !matches!(event, Event::Diverged(..) | Event::Changed(..)) {
+            observer(event);
+        }
+    };
+    // A replay that begins before this index would fail like the previous one.
+    let mut index_min = 0;
+    for older in older_bases(span, base) {
+        if older.mark.index < index_min {
+            continue;
+        }
+        let rebuilt = Replay::open(archive, span, older, scratch, observer).and_then(|mut replay| {
+            replay.digest(older)?;
+            if let Err(error) = replay.advance(Target::Index(base.mark.index), observer) {
+                index_min = replay.mark().index;
+                return Err(error);
+            }
+            // Clients have seen the results of the member, so this replay could lack acknowledged writes.
+            if let Some(mark) = replay.missed_mark() {
+                index_min = mark.index;
+                let what =
+                    format!("and its log do not lead to revision {} at index {}", mark.revision, mark.index);
+                return Err(Error::damaged(older.name(), what));
+            }
+            Ok(Rebuilt { digest: replay.digest(older)?, replay, older_base: older.number })
+        });
+        match rebuilt {
+            Ok(rebuilt) => return Some(rebuilt),
+            Err(error) => observer(Event::SkippedBase(&error)),
+        }
+    }
+    None
+}
