@@ -51,20 +51,23 @@ pub fn get(path: &Path) -> io::Result<Option<Bytes>> {
     Ok(Some(object.into()))
 }
 
-/// Lists the files below `dir`, except temporary and other hidden ones.
+/// Lists the files below `dir`, except temporary and other hidden ones. Enters only the folders of the backup, because
+/// others on the same share may be private or huge.
 pub fn list(root: &Path, dir: PathBuf, after: &str) -> io::Result<Vec<Listed>> {
     let (mut dirs, mut objects) = (vec![dir], Vec::new());
     while let Some(dir) = dirs.pop() {
         for entry in if_found(fs::read_dir(root.join(&dir)))?.into_iter().flatten() {
             let entry = entry?;
             let name = entry.file_name();
-            if name.as_encoded_bytes().starts_with(b".") || name == "lost+found" {
+            if name.as_encoded_bytes().starts_with(b".") {
                 continue;
             }
             let path = dir.join(name);
             let name = path.display().to_string();
             if entry.file_type()?.is_dir() {
-                dirs.push(path);
+                if backup::is_backup_folder(&name, |object| root.join(object).exists()) {
+                    dirs.push(path);
+                }
             } else if name.as_str() > after
                 && let Some(file) = if_found(entry.metadata())?
             {
@@ -91,6 +94,21 @@ fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn listing_enters_only_the_folders_of_the_backup() {
+        let root = tempfile::tempdir().unwrap();
+        let own = ["000001/bases/a", "000001/log/a", "100000/parts/a", "probe", "timelines/100000"];
+        let foreign =
+            ["postgres/a", "lost+found/a", "202603/log/a", "000001/log/@eaDir/a", "timelines/old/a"];
+        for name in own.iter().chain(&foreign) {
+            create(root.path(), &root.path().join(name), b"", false).unwrap();
+        }
+        let listed = list(root.path(), PathBuf::new(), "").unwrap();
+        let mut names = Vec::from_iter(listed.into_iter().map(|object| object.name));
+        names.sort();
+        assert_eq!(names, own);
+    }
 
     #[test]
     fn objects_are_shared_with_those_who_may_write_the_backup() {
