@@ -19,6 +19,10 @@ const TAG: &[u8] = b"cs1";
 pub(super) const CHECKSUM_BYTES: usize = 4;
 /// The tag and the node's checksum. The odd length keeps a flipped bit, or any wrong count, from hiding the gap.
 pub(super) const NODE_BYTES: usize = TAG.len() + CHECKSUM_BYTES;
+const _: () = assert!(
+    !NODE_BYTES.is_multiple_of(2) && CHECKSUM_BYTES.is_multiple_of(2) && ELEMENT.is_multiple_of(2),
+    "a gap with checksums must not look like dropped elements"
+);
 /// The page number is not covered, because bbolt's tools copy pages. Readers compare it with the position.
 const COVERED_FROM: usize = size_of::<PageId>();
 /// Most records are shorter than this without the client's value.
@@ -198,6 +202,31 @@ impl<'a> Page<'a> {
     }
 }
 
+/// States what holds for each node that this crate has encoded and sealed, whatever its records contain.
+pub(super) fn assert_sealed(
+    image: &[u8],
+    cover: Cover,
+    page_size: Option<usize>,
+    carried: impl Iterator<Item = Option<u32>>,
+) {
+    let header = Header::parse(image).expect("a sealed node has a header");
+    let pages = header.overflow as usize + 1;
+    let page = Page::new(header, image).expect("a sealed node has been parsed before");
+
+    assert_eq!(page.cover, cover, "readers would look for other checksums than the node has");
+    match page_size {
+        Some(page_size) => assert!(image.len() <= pages * page_size, "the checksums overflow their node"),
+        None => assert_eq!(cover, Cover::None, "an inline node has checksums"),
+    }
+    if cover == Cover::Records {
+        for (index, carried) in carried.enumerate().filter(|(_, carried)| carried.is_some()) {
+            let stored = u32_at(image, page.gap().start + NODE_BYTES + index * CHECKSUM_BYTES);
+            assert_eq!(stored, carried, "a rewrite has given a record another checksum");
+        }
+    }
+    debug_assert!(page.check().is_ok(), "a new node fails its own check");
+}
+
 /// Fills the gap of a new node, if it has one. `carried` has the checksums of the records that come from another leaf.
 /// They are not computed again, so that damage never gets a fresh one.
 pub(super) fn seal(image: &mut [u8], carried: impl Iterator<Item = Option<u32>>) -> Result<(), Error> {
@@ -216,6 +245,7 @@ pub(super) fn seal(image: &mut [u8], carried: impl Iterator<Item = Option<u32>>)
         let record = page.extent(index).and_then(|extent| page.bytes.get(extent)).ok_or(Error::BadSize)?;
         contents.extend_from_slice(&carried.unwrap_or_else(|| crc32c(record)).to_le_bytes());
     }
+    assert_eq!(contents.len(), gap.len(), "each record needs exactly one checksum");
     image[gap.clone()].copy_from_slice(&contents);
     let checksum = parse(image)?.checksum().ok_or(Error::BadSize)?;
     image[gap][TAG.len()..NODE_BYTES].copy_from_slice(&checksum.to_le_bytes());

@@ -127,12 +127,14 @@ pub(super) fn leaf_image(
         out.extend_from_slice(&item.value);
     }
     checksum::seal(&mut out, items.iter().map(|item| item.checksum))?;
+    checksum::assert_sealed(&out, cover, page_size, items.iter().map(|item| item.checksum));
     Ok(pad(out, page_size))
 }
 
 pub(super) fn branch_image(children: &[WrittenPage], page_size: usize) -> Result<Vec<u8>, Error> {
     let size = HEADER + children.iter().map(|child| branch_size(&child.key)).sum::<usize>();
-    let gap = if Cover::Node.fits(children.len(), size, page_size) { checksum::NODE_BYTES } else { 0 };
+    let cover = if Cover::Node.fits(children.len(), size, page_size) { Cover::Node } else { Cover::None };
+    let gap = cover.bytes(children.len());
     let mut out = image(BRANCH, children.len(), size, Some(page_size));
     let mut data = HEADER + children.len() * ELEMENT + gap;
     for child in children {
@@ -146,6 +148,7 @@ pub(super) fn branch_image(children: &[WrittenPage], page_size: usize) -> Result
         out.extend_from_slice(&child.key);
     }
     checksum::seal(&mut out, std::iter::empty())?;
+    checksum::assert_sealed(&out, cover, Some(page_size), std::iter::empty());
     Ok(pad(out, Some(page_size)))
 }
 
