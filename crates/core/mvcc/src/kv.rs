@@ -1,6 +1,6 @@
 //! Write access to the multi-version store. Owned by the apply thread, the only writer.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
@@ -11,7 +11,7 @@ use crate::compact::Compaction;
 use crate::hash::StoredHashes;
 use crate::index::Index;
 use crate::prefix_quota::{Ledger, Rules};
-use crate::{Error, KvReader, WriteTxn};
+use crate::{Error, KvReader, Revision, WriteTxn};
 
 /// State shared between the writer and the readers.
 ///
@@ -32,6 +32,8 @@ pub(crate) struct Shared {
     pub damage: Mutex<Option<Error>>,
     /// Whether `damage` is set, for each request. Changes only under the lock of `damage`.
     pub has_damage: AtomicBool,
+    /// The candidates for [`KvReader::damaged_values`].
+    pub damaged_values: Mutex<BTreeSet<Revision>>,
     /// `None` without prefix quotas.
     pub ledger: Option<Ledger>,
 }

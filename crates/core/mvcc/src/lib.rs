@@ -12,6 +12,7 @@
 
 mod block;
 mod compact;
+mod damage;
 mod deletes;
 mod error;
 mod estimate;
@@ -43,6 +44,7 @@ mod write_txn;
 
 pub use backend::ValueRef;
 pub use compact::{CompactProgress, CompactionRead, NextStep};
+pub use damage::DamagedValue;
 pub use error::{DAMAGE_REMEDY, Error};
 pub use event::{Event, EventBatch, EventKind};
 pub use hash::HashKv;

@@ -57,6 +57,7 @@ pub(crate) fn open(backend: &ReadTx, outline: Option<Outline>, rules: &Rules) ->
         hashes: Mutex::new(StoredHashes::default()),
         has_damage: gap.is_some().into(),
         damage: Mutex::new(gap),
+        damaged_values: Mutex::default(),
     };
     Ok(Kv { shared: Arc::new(shared), compactions, stored_scheduled_revision, stored_finished_revision })
 }

@@ -67,7 +67,7 @@ impl DeletedKeys {
 }
 
 /// A write transaction in progress. It cannot be rolled back: callers check everything beforehand, must call
-/// [`WriteTxn::finish`] once it has changed something, and must stop the member after an error.
+/// [`WriteTxn::finish`] once it has changed something, and must stop the member after a failed change.
 pub struct WriteTxn<'a> {
     shared: &'a Arc<Shared>,
     backend: &'a mut Backend,
@@ -202,8 +202,9 @@ impl<'a> WriteTxn<'a> {
         }
         let tx = (!query.end.is_empty()).then(|| self.backend.read());
         let records = tx.as_ref().map(|tx| select::Records { tx, missing: &Error::missing });
-        let selected = select::select(&self.shared.index, query, at, records)?;
-        let mut result = select::fetch(selected, query, records, |revision| self.record(revision))?;
+        let mut result = select::select(&self.shared.index, query, at, records)
+            .and_then(|selected| select::fetch(selected, query, records, |revision| self.record(revision)))
+            .inspect_err(|error| self.shared.note(error))?;
         result.revision = current;
         Ok(result)
     }
@@ -219,7 +220,7 @@ impl<'a> WriteTxn<'a> {
     /// [`Error::Damaged`] if the record is missing.
     pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
         let meta = self.shared.index.read().get(key, self.revision());
-        meta.map(|meta| self.record(meta.modified)).transpose()
+        meta.map(|meta| self.record(meta.modified)).transpose().inspect_err(|error| self.shared.note(error))
     }
 
     /// Like [`WriteTxn::get`], but returns only the revisions and the version, for which no record is read.

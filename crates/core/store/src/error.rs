@@ -24,6 +24,12 @@ pub enum ApplyError {
     /// The ranges of a txn have returned more than 512 MiB. The txn was executed, but its response is not sent.
     #[error("response of the txn is too long: read in smaller ranges")]
     ResponseTooLong,
+    /// A record that only the response needs is damaged. The request was executed, as on all other members.
+    #[error(
+        "the request was executed, but its response needs data that is unreadable ({0}); do not repeat the request, and run \
+         'etcdctl diagnostic'"
+    )]
+    ResponseUnreadable(String),
     /// A txn changes a key twice.
     #[error("duplicate key given in txn request")]
     DuplicateKey,
@@ -156,6 +162,22 @@ impl ApplyError {
     pub fn is_fatal(&self) -> bool {
         matches!(self, Self::Fatal(..))
     }
+}
+
+/// Names a damaged value and its remedy. Only operators, and users who may read the key, may see the text.
+#[must_use]
+pub fn describe_damaged_value(value: &mvcc::DamagedValue) -> String {
+    // The text must fit into the headers of a response.
+    const KEY_BYTES_MAX: usize = 512;
+    let key = match value.key.len() > KEY_BYTES_MAX {
+        true => format!("that begins with {}", golang::quote(&value.key[..KEY_BYTES_MAX])),
+        false => golang::quote(&value.key),
+    };
+    let remedy = match value.is_current {
+        true => "overwrite or delete the key without --prev-kv, and then compact",
+        false => "the key has changed since, so just compact",
+    };
+    format!("damaged value of the key {key} at revision {}: {remedy} at the current revision", value.revision)
 }
 
 /// Reason why the store cannot be opened or maintained. The process must exit.

@@ -40,7 +40,7 @@ pub use alarm::Alarms;
 pub use auth::{AuthState, Identity, Session};
 pub use digest::{Digest, PinnedState};
 pub use emulation::Emulation;
-pub use error::{ApplyError, Error, FatalKind};
+pub use error::{ApplyError, Error, FatalKind, describe_damaged_value};
 pub use member::{ConfChangeContext, ConfState, Downgrade, Member, Members, members_to_json};
 pub use nested::{DecodeTxnError, decode_txn, report_stalls_to};
 pub use options::{HashPassword, Options, TokenKind};

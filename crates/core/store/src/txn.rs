@@ -50,8 +50,7 @@ impl Store {
         check(&write, r, &mut branches.iter(), compact_revision, &mut outcome.reads.checks)?;
         let mut response = execute(&mut write, r, &mut branches.iter(), &mut budget)?;
         response.header = header(write.txn.revision());
-        outcome.reads.operations = write.reads;
-        outcome.events = write.finish();
+        write.finish_request(outcome)?;
         // The changes stay even if the response is too large. Other members skip the ranges and cannot reach the limit,
         // so it must not affect the state.
         budget.check()?;
@@ -99,20 +98,40 @@ pub fn keys_visited(r: &pb::TxnRequest) -> usize {
     compares.chain(ranges).fold(0, usize::saturating_add)
 }
 
-/// Returns the queries for all records that a txn may read, whichever branches it selects.
+/// A selection of the records that a request reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReadScope {
+    /// Those on which its changes depend. A member that cannot read them cannot apply the entry.
+    Changes,
+    /// Also those that only its response needs.
+    All,
+}
+
+/// Returns the query for the record that a put reads.
 #[must_use]
-pub fn possible_reads(r: &pb::TxnRequest) -> Vec<RangeQuery> {
+pub fn read_of_put(r: &pb::PutRequest, scope: ReadScope) -> Option<RangeQuery> {
+    let reads = r.ignore_value || r.ignore_lease || (r.prev_kv && scope == ReadScope::All);
+    reads.then(|| RangeQuery::key(r.key.clone()))
+}
+
+/// Returns the query for the records that a delete reads.
+#[must_use]
+pub fn read_of_delete(r: &pb::DeleteRangeRequest, scope: ReadScope) -> Option<RangeQuery> {
+    (r.prev_kv && scope == ReadScope::All).then(|| RangeQuery::range(r.key.clone(), r.range_end.clone()))
+}
+
+/// Returns the queries for the records that a txn may read, whichever branches it selects.
+#[must_use]
+pub fn possible_reads(r: &pb::TxnRequest, scope: ReadScope) -> Vec<RangeQuery> {
     let mut reads =
         Vec::from_iter(r.compare.iter().filter(|compare| !is_indexed(compare)).map(compare_query));
     for op in r.success.iter().chain(&r.failure) {
         match &op.request {
-            Some(Op::RequestRange(range)) => reads.push(range::query(range)),
-            Some(Op::RequestPut(put)) if reads_previous(put) => reads.push(RangeQuery::key(put.key.clone())),
-            Some(Op::RequestDeleteRange(delete)) if delete.prev_kv => {
-                reads.push(RangeQuery::range(delete.key.clone(), delete.range_end.clone()));
-            }
-            Some(Op::RequestTxn(nested)) => reads.extend(possible_reads(nested)),
-            Some(Op::RequestPut(_) | Op::RequestDeleteRange(_)) | None => {}
+            Some(Op::RequestRange(range)) if scope == ReadScope::All => reads.push(range::query(range)),
+            Some(Op::RequestPut(put)) => reads.extend(read_of_put(put, scope)),
+            Some(Op::RequestDeleteRange(delete)) => reads.extend(read_of_delete(delete, scope)),
+            Some(Op::RequestTxn(nested)) => reads.extend(possible_reads(nested, scope)),
+            Some(Op::RequestRange(_)) | None => {}
         }
     }
     reads
@@ -517,8 +536,16 @@ mod tests {
         assert!(equals(CompareTarget::Lease, TargetUnion::Lease(0)).is_err(), "the record is missing");
         let put = pb::PutRequest { key: "k".into(), prev_kv: true, ..Default::default() };
         let delete = pb::DeleteRangeRequest { key: "k".into(), prev_kv: true, ..Default::default() };
+        let mut outcome = Outcome::new(0);
         let mut write = store.begin();
-        assert!(write.put(&put, true).is_err() && write.put(&put, false).is_ok());
+        write.range(&RangeQuery::key("k")).unwrap();
+        assert!(matches!(write.finish_request(&mut outcome), Err(ApplyError::ResponseUnreadable(_))));
+
+        let mut write = store.begin();
+        let copy = pb::PutRequest { ignore_value: true, ..put.clone() };
+        assert!(write.put(&copy, false).is_err_and(|error| error.is_fatal()));
+        assert!(write.put(&put, false).is_ok());
         assert_eq!(write.delete_range(&delete, false).map(|r| (r.deleted, r.prev_kvs.len())), Ok((1, 0)));
+        assert_eq!(write.finish_request(&mut outcome), Ok(()));
     }
 }

@@ -162,7 +162,9 @@ impl Ledger {
             EntryOutcome::ConfChange(outcome) if outcome.is_replay => return Ok(()),
             EntryOutcome::Request(outcome) => {
                 let events = outcome.events.as_ref().map_or(0, |batch| batch.len());
-                (outcome.result.is_err(), events)
+                let was_executed =
+                    matches!(outcome.result, Ok(_) | Err(store::ApplyError::ResponseUnreadable(_)));
+                (!was_executed, events)
             }
             EntryOutcome::ConfChange(outcome) => (outcome.result.is_err(), 0),
         };

@@ -9,7 +9,7 @@ mod space;
 mod transfer;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use node::Input;
@@ -157,6 +157,8 @@ pub struct Engine {
     database: Database,
     /// [`Database::is_wrong`] as last published.
     is_wrong: watch::Sender<bool>,
+    /// See [`Engine::has_intact_peer`].
+    has_intact_peer: AtomicBool,
     /// Queue of the thread that purges files.
     snap: Sender<FileJob>,
     failure: Failure,
@@ -361,11 +363,25 @@ impl Engine {
         self.store.members().voters().eq([self.id])
     }
 
+    /// Returns whether another voter responds and knows of no damage. That is assumed until this member has unreadable
+    /// data and has asked.
+    pub fn has_intact_peer(&self) -> bool {
+        self.has_intact_peer.load(Ordering::Relaxed) && !self.is_only_voter()
+    }
+
+    /// Records the answer for [`Engine::has_intact_peer`].
+    pub fn set_has_intact_peer(&self, has_intact_peer: bool) {
+        self.has_intact_peer.store(has_intact_peer, Ordering::Relaxed);
+    }
+
     /// Returns what the operator can do if the database of this member is damaged.
     pub fn remedy_for_damage(&self) -> String {
         match self.is_only_voter() {
             true => {
                 "there is no other voter, so run 'etcdctl diagnostic' for the command that salvages it, or restore a backup. A restart may be refused".into()
+            }
+            false if !self.has_intact_peer() => {
+                "no intact voter responds, so start all members and run 'etcdctl diagnostic'".into()
             }
             false => format!("--auto-repair or '{}' restores it", replica::replace_command(&self.config.name)),
         }

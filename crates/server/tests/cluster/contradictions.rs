@@ -140,7 +140,7 @@ fn voters_stay_voters_in_a_database_from_etcd_3_5_1() {
 }
 
 #[test]
-fn unreadable_page_of_the_only_member_fails_readiness_and_the_requests_that_need_it() {
+fn unreadable_page_of_the_only_member_fails_health_and_the_requests_that_need_it() {
     let mut cluster = Cluster::start_balsa(1, &[]);
     cluster.ctl(0, &["put", "lost", &"precious".repeat(100)]);
     cluster.put_long(0, "filler", 20, 1000);
@@ -160,7 +160,8 @@ fn unreadable_page_of_the_only_member_fails_readiness_and_the_requests_that_need
     let refused = cluster.ctl_of(&[0], &["get", "lost"]);
     assert!(refused.err.contains("damaged"), "{}\n{}", refused.err, cluster.logs());
     let page = |path| Request::new("GET", path).close().send(port, b"").unwrap().text();
-    eventually("the member is not ready", || page("/readyz").contains("restore a backup"));
+    eventually("the member is not healthy", || page("/health").contains("restore a backup"));
+    assert_eq!(page("/readyz"), "ok\n", "clients have no other member");
     assert!(page("/health").contains("DAMAGED"));
     assert!(cluster.ctl_of(&[0], &["watch", "lost", "--rev=2"]).err.contains("damaged"));
     assert_eq!(page("/livez"), "ok\n");

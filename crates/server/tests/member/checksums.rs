@@ -62,6 +62,71 @@ fn requests_that_need_a_damaged_value_fail_with_the_remedy() {
 }
 
 #[test]
+fn first_write_that_depends_on_a_damaged_value_is_refused() {
+    let writes: [(&[&str], &str); 3] = [
+        (&["txn"], COMPARE),
+        (&["put", "key/bad", "--ignore-value"], ""),
+        (&["put", "key/bad", "new", "--ignore-lease"], ""),
+    ];
+    for (args, input) in writes {
+        let dir = tempfile::tempdir().unwrap();
+        let server = start_damaged(dir.path());
+        assert_refused(&server, args, input);
+        server.ctl_ok(&["put", "key/good", "new"]);
+    }
+}
+
+#[test]
+fn first_write_that_returns_a_damaged_value_says_whether_it_was_executed() {
+    let writes: [(&[&str], &str, &str); 3] = [
+        (&["put", "key/bad", "new", "--prev-kv"], "", "new"),
+        (&["del", "key/bad", "--prev-kv"], "", ""),
+        (&["txn"], "\nget key/bad\nput key/bad new\n\n\n", "new"),
+    ];
+    for (args, input, value) in writes {
+        let dir = tempfile::tempdir().unwrap();
+        let server = start_damaged(dir.path());
+        let printed = server.ctl(&[&[PATIENT], args].concat(), input);
+        if printed.err.contains("the request was executed") {
+            assert_eq!(get(&server, "key/bad"), value);
+        } else {
+            // On a slow machine, the check after the start finds the damage first.
+            assert!(printed.err.contains("overwrite or delete"), "{args:?}: {}", printed.err);
+            assert_refused(&server, &["get", "key/bad"], "");
+        }
+        wait_for_finding(&server);
+        server.ctl_ok(&["put", "key/good", "new"]);
+    }
+}
+
+#[test]
+fn damaged_value_is_named_only_to_those_who_may_read_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = start_damaged(dir.path());
+    for command in [
+        "user add root:secret",
+        "user add writer:secret",
+        "role add writer",
+        "role grant-permission writer write key/bad",
+        "user grant-role writer writer",
+        "auth enable",
+    ] {
+        server.ctl_ok(&Vec::from_iter(command.split(' ')));
+    }
+
+    for (user, may_read) in [("--user=root:secret", true), ("--user=writer:secret", false)] {
+        let refused = server.ctl(&[PATIENT, user, "put", "key/bad", "--ignore-value"], "").err;
+        assert!(refused.contains("etcdutl salvage"), "{refused}");
+        assert_eq!(refused.contains("key/bad"), may_read, "{refused}");
+
+        wait_for_finding(&server);
+        let status = server.ctl_ok(&[user, "endpoint", "status"]);
+        assert_eq!(status.contains("key/bad"), may_read, "{status}");
+    }
+    server.wait_log(r#"key/bad\" at revision 2: overwrite or delete"#);
+}
+
+#[test]
 fn watch_is_canceled_at_a_damaged_previous_value() {
     let dir = tempfile::tempdir().unwrap();
     let server = start_damaged(dir.path());

@@ -19,6 +19,30 @@ fn is_damaged(store: &Store, key: &'static str) -> bool {
 }
 
 #[test]
+fn damaged_value_is_named_until_it_is_compacted() {
+    let mut store = filled();
+    store.damage("value-150");
+    let value = mvcc::DamagedValue { key: "key-150".into(), revision: 152, is_current: true };
+    assert_eq!(store.reader().damaged_value_in(&RangeQuery::range("key-000", "key-150")), None);
+    assert_eq!(store.reader().damaged_value_in(&RangeQuery::range("key-", "key.")), Some(value.clone()));
+
+    let revision = store.put("key-150", "new").revision;
+    assert_eq!(store.reader().damaged_values(), [mvcc::DamagedValue { is_current: false, ..value }]);
+    store.compact(revision);
+    assert!(store.reader().damaged_values().is_empty());
+}
+
+#[test]
+fn search_names_no_key_of_a_damaged_node() {
+    let store = filled();
+    store.damage("key-050");
+    store.damage("value-250");
+    store.reader().search_damaged_values(|| false);
+    let value = mvcc::DamagedValue { key: "key-250".into(), revision: 252, is_current: true };
+    assert_eq!(store.reader().damaged_values(), [value]);
+}
+
+#[test]
 fn compaction_keeps_a_damaged_value_unreadable_until_it_is_replaced() {
     let mut store = filled();
     store.damage("value-150");

@@ -23,8 +23,7 @@ impl Store {
         let mut write = self.begin();
         write.check_put(r)?;
         let response = write.put(r, needs_response)?;
-        outcome.reads.operations = write.reads;
-        outcome.events = write.finish();
+        write.finish_request(outcome)?;
         Ok(Response::Put(response))
     }
 
@@ -36,13 +35,14 @@ impl Store {
     ) -> Result<Response, ApplyError> {
         let mut write = self.begin();
         let response = write.delete_range(r, needs_response)?;
-        outcome.reads.operations = write.reads;
-        outcome.events = write.finish();
+        write.finish_request(outcome)?;
         Ok(Response::DeleteRange(response))
     }
 
     pub(super) fn range(&mut self, r: &pb::RangeRequest) -> Result<Response, ApplyError> {
-        self.begin().range(&range::query(r)).map(Response::Range)
+        let mut write = self.begin();
+        let response = write.range(&range::query(r))?;
+        write.response_error.map_or(Ok(Response::Range(response)), Err)
     }
 
     pub(super) fn compact(&mut self, r: &pb::CompactionRequest) -> Result<Response, ApplyError> {
@@ -52,7 +52,12 @@ impl Store {
     }
 
     pub(crate) fn begin(&mut self) -> StoreWrite<'_> {
-        StoreWrite { txn: self.kv.begin(&mut self.backend), reads: 0, leases: &self.shared.leases }
+        StoreWrite {
+            txn: self.kv.begin(&mut self.backend),
+            reads: 0,
+            leases: &self.shared.leases,
+            response_error: None,
+        }
     }
 }
 
@@ -62,6 +67,8 @@ pub(crate) struct StoreWrite<'a> {
     /// Number of reads for the operations so far. It includes skipped reads of previous records, which etcd counts.
     pub reads: u64,
     leases: &'a Mutex<LeaseTable>,
+    /// Set once a record for the response was unreadable.
+    response_error: Option<ApplyError>,
 }
 
 impl StoreWrite<'_> {
@@ -82,8 +89,8 @@ impl StoreWrite<'_> {
         let (mut value, mut lease) = (r.value.clone(), r.lease);
         let mut prev_kv = None;
         self.reads += u64::from(reads_previous(r));
-        if (r.prev_kv && needs_response) || r.ignore_value || r.ignore_lease {
-            let old = self.txn.get(&r.key).map_err(kv_error)?.map(|record| decode(&record)).transpose()?;
+        if r.ignore_value || r.ignore_lease {
+            let old = self.get(&r.key)?;
             // The key can only be missing if an open-ended delete of the same txn removed it. etcd 3.7.1 panics on such
             // a txn. Balsa stores an empty value or no lease.
             if r.ignore_value {
@@ -93,6 +100,8 @@ impl StoreWrite<'_> {
                 lease = old.as_ref().map_or(0, |old| old.lease);
             }
             prev_kv = old.filter(|_| r.prev_kv);
+        } else if r.prev_kv && needs_response {
+            prev_kv = self.read_for_response(|write| write.get(&r.key))?;
         }
         let done = self.txn.put(r.key.clone(), value, lease).map_err(kv_error)?;
         if lease != 0 || done.previous_lease != 0 {
@@ -110,8 +119,7 @@ impl StoreWrite<'_> {
         self.reads += u64::from(r.prev_kv);
         if r.prev_kv && needs_response {
             let query = RangeQuery::range(r.key.clone(), r.range_end.clone());
-            let before = self.txn.range(&query).map_err(kv_error)?;
-            prev_kvs = before.kvs.iter().map(decode).collect::<Result<_, _>>()?;
+            prev_kvs = self.read_for_response(|write| write.read_range(&query))?.kvs;
         }
         let deleted = self.txn.delete_range(r.key.clone(), r.range_end.clone()).map_err(kv_error)?;
         deleted.leased().for_each(|(key, lease)| self.leases.lock().move_key(key, lease, 0));
@@ -125,9 +133,39 @@ impl StoreWrite<'_> {
 
     pub fn range(&mut self, query: &RangeQuery) -> Result<pb::RangeResponse, ApplyError> {
         self.reads += 1;
+        self.read_for_response(|write| write.read_range(query))
+    }
+
+    /// Runs a read on which no change depends. Other members skip it, so damage fails only the response.
+    fn read_for_response<T: Default>(
+        &mut self,
+        read: impl FnOnce(&Self) -> Result<T, ApplyError>,
+    ) -> Result<T, ApplyError> {
+        match read(self) {
+            Err(ApplyError::Fatal(crate::FatalKind::UnreadableRecord, damage)) => {
+                self.response_error = Some(ApplyError::ResponseUnreadable(damage));
+                Ok(T::default())
+            }
+            result => result,
+        }
+    }
+
+    fn get(&self, key: &[u8]) -> Result<Option<KeyValue>, ApplyError> {
+        self.txn.get(key).map_err(kv_error)?.map(|record| decode(&record)).transpose()
+    }
+
+    fn read_range(&self, query: &RangeQuery) -> Result<pb::RangeResponse, ApplyError> {
         let result = self.txn.range(query).map_err(kv_error)?;
         range::response(result)
             .map_err(|e| ApplyError::Fatal(crate::FatalKind::UnreadableRecord, e.to_string()))
+    }
+
+    /// Makes the changes visible. They stay even if this fails, which means that the response is incomplete.
+    pub fn finish_request(mut self, outcome: &mut Outcome) -> Result<(), ApplyError> {
+        let response_error = self.response_error.take();
+        outcome.reads.operations = self.reads;
+        outcome.events = self.finish();
+        response_error.map_or(Ok(()), Err)
     }
 
     pub fn finish(self) -> Option<Arc<EventBatch>> {

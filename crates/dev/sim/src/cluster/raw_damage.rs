@@ -167,6 +167,10 @@ impl Twins<'_> {
         if found.as_ref().is_err_and(ApplyError::is_fatal) {
             return Ok(false);
         }
+        // Only the response is lost. The later reads show that both stores have made the same changes.
+        if expected.is_ok() && matches!(found, Err(ApplyError::ResponseUnreadable(_))) {
+            return Ok(true);
+        }
         if found.as_ref().map_err(ToString::to_string) != expected.as_ref().map_err(ToString::to_string) {
             let request = workload::describe(data);
             return Err(format!("{request} results in {found:?} instead of {expected:?}").into());

@@ -219,7 +219,10 @@ impl Process {
             ApplyResponse::ConfChange(result) => result.map(|_| Response::Nothing),
         };
         self.resume_keep_alive(id);
-        self.replies.push(Reply::Applied { index: index.0, id, result: Box::new(result) });
+        // The client learns no result of such a request, as if the response were lost.
+        if !matches!(result, Err(store::ApplyError::ResponseUnreadable(_))) {
+            self.replies.push(Reply::Applied { index: index.0, id, result: Box::new(result) });
+        }
         Ok(())
     }
 

@@ -250,6 +250,7 @@ fn new_engine(
         defragmenting: AtomicUsize::new(0),
         nospace_raised: Notify::new(),
         is_wrong: watch::Sender::new(false),
+        has_intact_peer: true.into(),
         database: parts.database.clone(),
         snap: threads.snap.clone(),
         failure: parts.failure.clone(),

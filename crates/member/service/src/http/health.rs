@@ -222,7 +222,11 @@ async fn check(member: &Arc<Member>, name: &str) -> Result<(), String> {
         }
         "data_corruption" => {
             let unready = member.features.iter().find(|feature| feature.is_unready());
-            unready.and_then(|feature| feature.problem()).map_or_else(|| check_data(member), Err)
+            if let Some(problem) = unready.and_then(|feature| feature.problem()) {
+                return Err(problem);
+            }
+            // A member with unreadable data serves its other keys. Clients need it unless they have a better one.
+            if member.database().is_wrong() || member.has_intact_peer() { check_data(member) } else { Ok(()) }
         }
         "serializable_read" => read(member, false).await.map_err(|status| status.message.into()),
         "linearizable_read" => tokio::select! {

@@ -168,7 +168,7 @@ async fn select(call: &Call, query: &RangeQuery) -> Result<RangeOutput, Status> 
         // Box the future of a long read, so that the future of a short read stays small.
         Box::pin(call.long_read(move |_| kv.maybe_lazy_range(&query))).await?
     };
-    let found = call.check_list(found.or_status()?, query).await?;
+    let found = call.check_range(found, query).await?;
     Ok(RangeOutput::new(&call.member, found))
 }
 
@@ -286,7 +286,7 @@ pub async fn put(call: Call, request: pb::PutRequest) -> Result<Message, Status>
         memory = call.reserve_records(returned, &auth_info, |permission| permission.put(&request)).await?;
     }
     if request.prev_kv || request.ignore_value || request.ignore_lease {
-        let reads = || vec![RangeQuery::key(request.key.clone())];
+        let reads = |scope| Vec::from_iter(store::txn::read_of_put(&request, scope));
         call.check_reads_of_write(reads, &auth_info, |permission| permission.put(&request)).await?;
     }
     call.check_for_older_members(&auth_info, |permission| permission.put(&request)).await?;
@@ -312,7 +312,7 @@ pub async fn delete_range(call: Call, request: pb::DeleteRangeRequest) -> Result
         let returned = Returned::by_write(RangeQuery::range(request.key.clone(), request.range_end.clone()));
         let check = |permission: &PermissionCheck<'_>| permission.delete_range(&request);
         memory = call.reserve_records(returned, &auth_info, check).await?;
-        let reads = || vec![RangeQuery::range(request.key.clone(), request.range_end.clone())];
+        let reads = |scope| Vec::from_iter(store::txn::read_of_delete(&request, scope));
         call.check_reads_of_write(reads, &auth_info, check).await?;
     }
     call.check_for_older_members(&auth_info, |permission| permission.delete_range(&request)).await?;
@@ -397,14 +397,19 @@ async fn long_read_only_txn(
     }
     member.store().check(auth_info.identity(), |permission| permission.txn(&request)).or_status()?;
     let reader = auth_info.clone();
+    let txn = request.clone();
     let read = move |cancellation: &Cancellation| {
-        let mut response = execute_read_only(&member, &request, || cancellation.is_canceled()).or_status()?;
-        member.store().check(reader.identity(), |permission| permission.txn(&request)).or_status()?;
+        let mut response = execute_read_only(&member, &txn, || cancellation.is_canceled())?;
+        member.store().check(reader.identity(), |permission| permission.txn(&txn))?;
         member.fill_header(&mut response.header);
-        check_len(response.encoded_len())?;
-        Ok::<_, Status>((Message::of(&response), footprint::keys(&response), response.summary()))
+        let message = check_len(response.encoded_len()).map(|()| Message::of(&response));
+        Ok((message, footprint::keys(&response), response.summary()))
     };
-    let (message, keys, summary) = call.long_read(read).await??;
+    let (message, keys, summary) = match call.long_read(read).await? {
+        Ok(found) => found,
+        Err(error) => return Err(call.read_only_txn_failed(error, &request).await),
+    };
+    let message = message?;
     call.meter.count_keys(keys);
     if auth_info.revision != 0 {
         call.member.store().check_still_current(auth_info.identity()).or_status()?;
@@ -445,7 +450,10 @@ pub async fn run_txn(
             member.linearize().await?;
         }
         member.store().check(auth_info.identity(), |permission| permission.txn(request)).or_status()?;
-        let mut response = execute_read_only(member, request, || false).or_status()?;
+        let mut response = match execute_read_only(member, request, || false) {
+            Ok(response) => response,
+            Err(error) => return Err(call.read_only_txn_failed(error, request).await),
+        };
         if auth_info.revision != 0 {
             member.store().check_still_current(auth_info.identity()).or_status()?;
             member.store().check(auth_info.identity(), |permission| permission.txn(request)).or_status()?;
@@ -456,7 +464,7 @@ pub async fn run_txn(
     }
     check_quota(member, store::quota::txn_cost(request), auth_info, |permission| permission.txn(request))
         .await?;
-    let reads = || store::txn::possible_reads(request);
+    let reads = |scope| store::txn::possible_reads(request, scope);
     call.check_reads_of_write(reads, auth_info, |permission| permission.txn(request)).await?;
     call.check_for_older_members(auth_info, |permission| permission.txn(request)).await?;
     call.check_revisions_for_older_members(request).await?;

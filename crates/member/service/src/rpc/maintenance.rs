@@ -42,7 +42,7 @@ pub async fn alarm(call: Call, request: pb::AlarmRequest) -> Result<pb::AlarmRes
 
 /// Maintenance/Status.
 pub async fn status(call: Call) -> Result<pb::StatusResponse, Status> {
-    call.user().await?;
+    let auth_info = call.user().await?;
     let member = &call.member;
     let soft = member.leadership().soft_state();
     let members = member.store().members();
@@ -54,6 +54,11 @@ pub async fn status(call: Call) -> Result<pb::StatusResponse, Status> {
     let standing = member.database().standing();
     errors.extend(standing.is_damaged().then(|| "data is damaged".to_owned()));
     errors.extend(standing.is_disputed().then(|| "data is disputed".to_owned()));
+    if standing.is_damaged() {
+        let values = member.store().kv().damaged_values();
+        let visible = values.iter().filter(|value| call.may_read(&auth_info, &value.key));
+        errors.extend(visible.map(store::describe_damaged_value));
+    }
     let (size, in_use) = member.store().reported_sizes();
     Ok(pb::StatusResponse {
         header: member.header(),

@@ -199,6 +199,36 @@ pub fn not_admitted(
     }
 }
 
+/// Sends a read that has met damage to another member. A client that keeps coming back gets `failure` itself.
+#[cold]
+pub fn refer_unreadable(call: &Call, failure: Status) -> Status {
+    let member = &call.member;
+    // Locks and elections also read, but their earlier steps may have had an effect.
+    let is_whole_call = matches!(
+        Method::of_path(path_of(&call.head)),
+        Some(Method::KvRange | Method::KvRangeStream | Method::KvTxn)
+    );
+    if !is_whole_call || member.is_only_voter() {
+        return failure;
+    }
+
+    let library = library_of(&call.head, call.uses_gateway);
+    let client = (library, call.remote);
+    let moves = match library {
+        // HTTP clients with several endpoints move on after the status 503.
+        Library::Other if call.uses_gateway => member.has_intact_peer(),
+        _ => may_have_other_endpoint(member, &call.head, client, call.deadline, failure.message.as_bytes()),
+    };
+    if !moves {
+        return failure;
+    }
+    // A member with damage of its own probably has this value.
+    let referral = if member.has_intact_peer() { Referral::OthersServe } else { Referral::KeepConnection };
+    // Balsa's client recognizes a referral by its first words.
+    let message = format!("etcdserver: this member cannot serve now, because {failure}");
+    Status { referral: Some(referral), ..Status::new(Code::Unavailable, message) }
+}
+
 fn kind_of(head: &Head) -> Option<Kind> {
     Method::of_path(path_of(head)).map(|method| method.info().kind)
 }

@@ -2,7 +2,7 @@
 //!
 //! [`task`] compares the members, with the requests of [`survey`], which [`routes`] serves from the states that are
 //! pinned here. [`repair`] fetches a copy while the member is stopped. [`corruption`] has the optional checks of etcd.
-//! [`learner`] compares a learner with Go voters.
+//! [`learner`] compares a learner with Go voters. [`unreadable`] names damaged values, and looks for an intact peer.
 
 mod compaction;
 mod corruption;
@@ -13,6 +13,7 @@ pub mod repair;
 mod routes;
 mod survey;
 mod task;
+mod unreadable;
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -14,7 +14,7 @@ use super::compaction::Tally;
 use super::survey::{Survey, digest_timeout};
 
 /// Interval at which finished compactions and expired pins are noticed.
-const POLL: Duration = Duration::from_secs(1);
+pub(super) const POLL: Duration = Duration::from_secs(1);
 
 /// Runs comparisons until the member stops, or must stop for a repair.
 pub async fn run(integrity: &Integrity) {
@@ -23,7 +23,7 @@ pub async fn run(integrity: &Integrity) {
     integrity.metrics.balsa_data_last_repair_timestamp_seconds.set(last_repair_s as f64);
     if engine.database().standing().is_damaged() {
         log::error!(
-            "the data of this member is marked as damaged, so it is not ready; repair or replace the member, or \
+            "the data of this member is marked as damaged; repair or replace the member, or \
              restore a backup. If the cause is gone, delete the marker",
             "marker" = log::Value::text(engine.config().snap_path().join("db.needs-repair").display())
         );
@@ -42,6 +42,7 @@ pub async fn run(integrity: &Integrity) {
         () = check_compactions(integrity) => {}
         () = compare_after_alarms(integrity), if engine.config().auto_repair => {}
         () = super::learner::run(integrity) => {}
+        () = super::unreadable::run(integrity) => {}
         () = poll => {}
         finding = super::members::watch(integrity) => engine.failure().contradict(finding),
         () = engine.wait_stopping() => {}
@@ -202,7 +203,7 @@ async fn prepare_repair(integrity: &Integrity) -> Result<(), String> {
     has_turn.then_some(()).ok_or_else(|| "another member is down or repairs itself; start all members".into())
 }
 
-async fn survey(integrity: &Integrity) -> Survey<'_> {
+pub(super) async fn survey(integrity: &Integrity) -> Survey<'_> {
     let engine = &integrity.engine;
     Survey::new(engine.peers().dialer(), engine.peers().identity(), &integrity.status().members).await
 }

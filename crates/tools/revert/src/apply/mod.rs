@@ -71,7 +71,7 @@ impl Plan {
             // Not each user may ask, and etcd 3.5 does not tell its quota.
             let Ok(status) = client.status(StatusRequest::default()).await else { return Ok(()) };
             let is_full = (1..status.db_size_in_use + bytes).contains(&status.db_size_quota)
-                || status.errors.iter().any(|error| error.contains("NOSPACE"));
+                || status.errors.iter().any(|error| error.trim_end().ends_with("NOSPACE"));
             if !is_full || bytes == 0 {
                 return Ok(());
             }
