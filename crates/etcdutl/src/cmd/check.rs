@@ -164,6 +164,13 @@ impl Report {
         let damaged_pages = tx.check();
         if !damaged_pages.is_empty() {
             damaged_pages.into_iter().for_each(|error| self.problem(path, error));
+            // If the keys cannot be loaded, no member starts on the file, and overwriting one is no remedy.
+            if let Ok(kv) = KvReader::open(reader) {
+                kv.search_damaged_values(|| false);
+                for value in kv.damaged_values() {
+                    self.problem(path, store::describe_damaged_value(&value));
+                }
+            }
             return Ok(());
         }
         for bucket in Bucket::BY_NAME.into_iter().filter(|bucket| *bucket != Bucket::Key) {

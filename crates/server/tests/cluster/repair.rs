@@ -223,6 +223,51 @@ fn flipped_value_is_repaired_and_never_served() {
     assert_eq!([0, 1, 2].map(|at| kept_files(&cluster, at).len()), [0, 0, 1]);
 }
 
+/// Flips a bit in a value of a running member, and lets a read find it.
+fn damage_value(cluster: &Cluster, at: usize, key: &str, value: &str) {
+    // Commits the write buffer.
+    cluster.ctl(at, &["defrag"]);
+    edit(cluster, at, |bytes| flip(bytes, 1, value.as_bytes()));
+    assert_ne!(cluster.ctl_of(&[at], &["get", key, "--consistency=s"]).code, Some(0));
+    wait_state(cluster, at, "damaged");
+}
+
+#[test]
+fn members_with_damaged_values_refer_reads_and_are_ready_once_none_is_intact() {
+    let cluster = start(&[]);
+    let pairs = [("a", "the first value"), ("b", "the second value"), ("c", "the third value")];
+    for (key, value) in pairs {
+        cluster.ctl(0, &["put", key, value]);
+    }
+    cluster.wait_converged();
+    let is_ready = |at: usize| {
+        let response = Request::new("GET", "/readyz").close().send(cluster.members[at].ports.client, b"");
+        response.unwrap().text() == "ok\n"
+    };
+
+    for (at, (key, value)) in pairs.into_iter().enumerate() {
+        damage_value(&cluster, at, key, value);
+        let read = cluster.ctl_of(&[at, (at + 1) % 3], &[crate::harness::PATIENT, "get", key]);
+        assert_eq!(String::from_utf8_lossy(&read.out), format!("{key}\n{value}\n"), "{}", read.err);
+        if at < 2 {
+            eventually("the member yields to an intact one", || !is_ready(at));
+        }
+    }
+    eventually("all members are ready", || (0..3).all(is_ready));
+
+    let printed = cluster.ctl_of(&[0], &[crate::harness::PATIENT, "diagnostic"]);
+    let report = String::from_utf8_lossy(&printed.out);
+    assert!(report.contains("m2 has a damaged value of the key \"b\""), "{report}");
+    assert!(!report.contains("Restart it with --auto-repair"), "{report}");
+
+    for (key, value) in pairs {
+        cluster.ctl(0, &["put", key, value]);
+    }
+    let response: Value = serde_json::from_str(&cluster.ctl(0, &["get", "a", "-w", "json"])).unwrap();
+    cluster.ctl(0, &["compaction", &response["header"]["revision"].to_string()]);
+    (0..3).for_each(|at| wait_state(&cluster, at, "intact"));
+}
+
 #[test]
 fn without_an_agreeing_quorum_nothing_is_repaired() {
     let mut cluster = start(&FLAGS);

@@ -59,6 +59,8 @@ pub const SETTLE_DISPUTE: &str = "Remove no member yet. Start all members that h
     are a quorum, `etcdctl member remove` of that member settles it too.";
 /// Error in the status of a member of Balsa that knows its data to be wrong.
 pub const DAMAGED: &str = "data is damaged";
+/// Start of an error in the status that names a key, if the user may read it.
+const DAMAGED_VALUE: &str = "damaged value of the key ";
 /// Error in the status of a member of Balsa that differs from another, while either may be right.
 pub const DISPUTED: &str = "data is disputed";
 
@@ -94,6 +96,7 @@ pub fn find(report: &Report) -> Vec<Finding> {
         faults::find,
         failed_requests,
         alarms,
+        damaged_values,
         damage,
         backup,
         other_history::find,
@@ -336,9 +339,39 @@ fn is_repair_confirmed(report: &Report) -> bool {
     has_repaired && states.len() == 1 && report.list_error.is_none()
 }
 
+/// Returns whether all voters respond and are damaged, so that a repair has no source.
+fn are_all_damaged(report: &Report) -> bool {
+    let is_damaged = |responses: &MemberResponses| {
+        responses.status.errors.iter().any(|error| error == DAMAGED)
+            || responses.metrics.as_ref().is_ok_and(|metrics| metrics.sum("balsa_data_damaged") > Some(0.0))
+    };
+    let mut voters = report.members.iter().filter(|member| !member.member.is_learner);
+    report.list_error.is_none() && voters.all(|member| member.responses.as_ref().is_ok_and(is_damaged))
+}
+
+fn damaged_values(report: &Report) -> Vec<Finding> {
+    let advice = if report.members.len() == 1 && report.list_error.is_none() {
+        "That needs no restart. If you need the value, a backup or a salvage may have it."
+    } else if are_all_damaged(report) {
+        "That needs no restart. To keep a current value, get it from another member, and put it again with its lease."
+    } else {
+        "That changes the data of all members. A repair of this member keeps the value instead."
+    };
+    let mut found = Vec::new();
+    for (member, responses) in responding(report) {
+        for error in responses.status.errors.iter().filter(|error| error.starts_with(DAMAGED_VALUE)) {
+            found.push(finding(Critical, format!("{} has a {error}.", member.name), advice));
+        }
+    }
+    found
+}
+
 /// Reports the results of the comparisons that members of Balsa run themselves.
 fn damage(report: &Report) -> Vec<Finding> {
-    let salvage = outage::salvage(report);
+    let salvage = format!(
+        "If this report or its log names damaged values, remove those first, and go on only if damage remains. {}",
+        outage::salvage(report)
+    );
     let mut found = Vec::new();
     for (member, responses) in responding(report) {
         let Ok(metrics) = &responses.metrics else { continue };
@@ -351,10 +384,7 @@ fn damage(report: &Report) -> Vec<Finding> {
                 "balsa_data_damaged",
                 Critical,
                 "has found that its data is damaged, and may have served wrong data",
-                match report.members.len() {
-                    1 if report.list_error.is_none() => salvage.as_str(),
-                    _ => &repair,
-                },
+                if are_all_damaged(report) { salvage.as_str() } else { &repair },
             ),
             (
                 "balsa_data_disputed",

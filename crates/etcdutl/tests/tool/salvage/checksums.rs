@@ -303,3 +303,17 @@ fn random_damage_to_aged_files_gives_no_wrong_answer() {
         assert!(was_written, "{}", String::from_utf8_lossy(&key));
     }
 }
+
+#[test]
+fn check_names_the_keys_of_damaged_values() {
+    let mut files = restored_member();
+    flip(&mut files, "<superseded>");
+    flip(&mut files, "<unlogged>");
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("db"), &files.db).unwrap();
+
+    let (report, _, code) = crate::fixture::try_run(crate::fixture::etcdutl(), &["check", "db"], dir.path());
+    assert_ne!(code, 0);
+    assert!(report.contains("\"changed\" at revision 2: the key has changed since"), "{report}");
+    assert!(report.contains("\"unlogged\" at revision 4: overwrite or delete"), "{report}");
+}
