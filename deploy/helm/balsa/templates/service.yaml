@@ -12,10 +12,6 @@ metadata:
   {{- end }}
 spec:
   type: {{ .Values.service.type }}
-  {{- if eq (int .Values.replicaCount) 1 }}
-  # Clients have no other choice, and a member with one damaged value still serves its other keys.
-  publishNotReadyAddresses: true
-  {{- end }}
   selector:
     {{- include "balsa.selectorLabels" . | nindent 4 }}
   ports:
