@@ -32,6 +32,13 @@ impl Error {
     pub fn is_damage(&self) -> bool {
         matches!(self, Error::Damaged(_) | Error::Backend(backend::Error::Damaged { .. }))
     }
+
+    /// Returns whether the pages are readable, but lack a record as the index knows it.
+    #[must_use]
+    pub fn is_lost_record(&self) -> bool {
+        matches!(self, Error::Damaged(_))
+    }
+
     /// The index refers to a record that the backend does not have.
     pub(crate) fn missing(revision: Revision) -> Error {
         Error::Damaged(format!("the index refers to revision {revision}, which has no record"))

@@ -28,7 +28,7 @@ pub(crate) struct Shared {
     /// Revision of the newest compaction that has deleted all its records; -1 if none.
     pub finished: AtomicI64,
     pub hashes: Mutex<StoredHashes>,
-    /// The first damage that was met, until [`KvReader::take_damage`].
+    /// The first lost record, or else the first damage that was met, until [`KvReader::take_damage`].
     pub damage: Mutex<Option<Error>>,
     /// Whether `damage` is set, for each request. Changes only under the lock of `damage`.
     pub has_damage: AtomicBool,
@@ -44,7 +44,10 @@ impl Shared {
     pub fn note(&self, error: &Error) {
         if error.is_damage() {
             let mut damage = self.damage.lock();
-            damage.get_or_insert_with(|| error.clone());
+            // A failed checksum can be found again after a restart, and must not hide a lost record.
+            if damage.as_ref().is_none_or(|known| error.is_lost_record() && !known.is_lost_record()) {
+                *damage = Some(error.clone());
+            }
             self.has_damage.store(true, Ordering::Release);
         }
     }

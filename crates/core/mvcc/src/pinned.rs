@@ -56,7 +56,9 @@ impl PinnedKeys {
         self.tx.advise_dont_need();
         match scanned {
             Ok(()) if found < kept.len() => {
-                Err(Error::Damaged(format!("{} keys have no record", kept.len() - found)))
+                let error = Error::Damaged(format!("{} keys have no record", kept.len() - found));
+                self.reader.shared.note(&error);
+                Err(error)
             }
             Ok(()) => sequence.finish(self.revision).map(|()| Some(crc)),
             Err(Stop::Canceled) => Ok(None),

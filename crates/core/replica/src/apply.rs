@@ -254,6 +254,10 @@ impl Applier {
                 client.is_some()
             });
             if let Err(error @ ApplyError::Fatal(kind, _)) = &outcome.result {
+                if self.store.reader().kv().peek_damage().is_some_and(|damage| damage.is_lost_record()) {
+                    // The member ends with the first error, also if the disk fails here.
+                    let _ = self.database.mark_incomplete();
+                }
                 let what = "failed to apply a committed entry";
                 return Err(Fatal { what, error: error.to_string(), cause: (*kind).into() });
             }

@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 use super::fixture::{balsa, go_etcd};
 
 mod checksums;
+mod stale;
 
 type Contents = BTreeMap<Vec<u8>, Vec<u8>>;
 

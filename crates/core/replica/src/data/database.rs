@@ -90,6 +90,10 @@ impl Database {
 
     /// Opens or creates the file. If it is known to be damaged, all its pages are checked.
     pub fn open(&self) -> Result<Backend, backend::Error> {
+        if self.standing().lacks_records {
+            // The member starts again within its process. The change holds even if it cannot be saved.
+            let _ = self.mark_damaged();
+        }
         if self.is_marked() {
             let is_unreadable =
                 self.stored_findings().is_ok_and(|found| found.contains(&crate::Finding::Unreadable));

@@ -61,6 +61,7 @@ impl Database {
             history: highest(HISTORY),
             generation: highest(GENERATION).unwrap_or(0),
             is_outvoted: false,
+            lacks_records: false,
         };
 
         // A crash can leave the old and the new name.
@@ -96,7 +97,8 @@ fn names_of(standing: &Standing) -> Vec<String> {
     let Past { origin, loss, has_false_members } = standing.past;
     let plain = [
         (COPY, standing.is_copy),
-        (UNREADABLE, standing.condition == Condition::Unreadable),
+        // The next start builds its index without the missing records, so its answers would be wrong.
+        (UNREADABLE, standing.condition == Condition::Unreadable && !standing.lacks_records),
         (FOUNDER, origin == Origin::Founder),
         (BEGAN_EMPTY, origin != Origin::Other),
         (FALSE_MEMBERS, has_false_members),
@@ -118,6 +120,26 @@ mod tests {
 
     use super::*;
     use crate::Finding;
+
+    #[test]
+    fn missing_records_make_the_data_wrong_at_the_next_start() {
+        let disk = Arc::new(MemDisk::new(0));
+        let database = || Database::new(disk.clone(), "/member/snap".into(), backend::Options::default());
+        let running = database();
+        running.create_dir().unwrap();
+        running.mark_unreadable().unwrap();
+        assert_eq!(database().stored_findings().unwrap(), [Finding::Unreadable]);
+
+        running.mark_incomplete().unwrap();
+        running.mark_unreadable().unwrap();
+        assert_eq!(running.load_standing().unwrap().findings(), [Finding::Unreadable]);
+        assert_eq!(database().load_standing().unwrap().findings(), [Finding::Wrong]);
+
+        let before = running.standing();
+        running.record_standing(&before, Standing { condition: Condition::Sound, ..before.clone() }).unwrap();
+        running.mark_unreadable().unwrap();
+        assert_eq!(database().stored_findings().unwrap(), [Finding::Unreadable]);
+    }
 
     #[test]
     fn bans_of_0_1_1_keep_their_facts_and_lose_their_quarrels() {

@@ -87,6 +87,10 @@ pub struct Standing {
     /// The known damage of the database.
     #[serde(flatten)]
     pub condition: Condition,
+    /// Whether the key index refers to records that an [unreadable](Condition::Unreadable) file lacks. Only that index
+    /// makes their reads fail, so the condition is saved as [`Condition::Wrong`].
+    #[serde(skip)]
+    pub lacks_records: bool,
     /// Not told to other members.
     #[serde(skip)]
     pub past: Past,
@@ -219,6 +223,14 @@ impl Database {
         self.update_standing(Standing::set_unreadable)
     }
 
+    /// Records that the database [lacks records](Standing::lacks_records).
+    pub fn mark_incomplete(&self) -> io::Result<()> {
+        self.update_standing(|standing| {
+            standing.set_unreadable();
+            standing.lacks_records = true;
+        })
+    }
+
     /// Records a fact about the log.
     pub fn update_past(&self, change: impl FnOnce(&mut Past)) -> io::Result<()> {
         self.update_standing(|standing| change(&mut standing.past))
@@ -282,6 +294,7 @@ impl Database {
             Some(_) => {}
         }
         change(&mut standing);
+        standing.lacks_records &= standing.condition == Condition::Unreadable;
         lock(&self.standing.current).clone_from(&standing);
         self.standing.is_damaged.store(standing.is_damaged(), Ordering::Release);
         self.standing.is_wrong.store(standing.is_wrong(), Ordering::Release);

@@ -19,7 +19,7 @@ pub enum Finding {
     #[error("the database is marked as damaged by the file db.needs-repair: parts of it could not be read")]
     Unreadable,
     #[error(
-        "the database is marked as damaged by the file db.needs-repair: it differs from that of other members"
+        "the database is marked as damaged by the file db.needs-repair: it lacks records, or differs from that of other members"
     )]
     Wrong,
     #[error("the database differs from that of another member, and either may be right")]

@@ -491,6 +491,22 @@ mod tests {
         assert!(!accepts(lagging(plain(2, 9)), lagging(plain(3, 9)), copy(4)));
     }
 
+    #[test]
+    fn reading_alone_clears_unreadable_data_but_not_wrong_data() {
+        for (condition, expected) in
+            [(Condition::Unreadable, Condition::Sound), (Condition::Wrong, Condition::Wrong)]
+        {
+            let mut roll = Roll::default();
+            roll.add(
+                1,
+                Standing { condition, ..Standing::default() },
+                &[store::Member { id: 1, ..Default::default() }],
+            );
+            let comparison = Comparison::alone(roll, 1, Ok(Digest { voters: vec![1], ..digest(0, 0) }));
+            assert_eq!(comparison.standing_after(1).condition, expected);
+        }
+    }
+
     fn damaged(part: &str) -> Verdict {
         Verdict::Damaged(format!("differs from a quorum at index 7 in: {part}"))
     }

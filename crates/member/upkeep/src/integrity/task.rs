@@ -69,6 +69,7 @@ async fn notice_damage(integrity: &Integrity) {
     let damage = engine.store().kv().peek_damage();
     let met = damage.as_ref().filter(|_| !database.standing().is_damaged());
     let is_doubted = database.take_doubt();
+    record_loss(integrity, damage.as_ref()).await;
     if let Some(error) = met {
         log_damage(integrity, &error.to_string());
         // The comparison reports an error.
@@ -77,11 +78,21 @@ async fn notice_damage(integrity: &Integrity) {
     }
     // Until the standing has the damage, only the store's note keeps writes from running into it.
     if damage.is_some() {
-        engine.store().kv().take_damage();
+        let latest = engine.store().kv().take_damage();
+        record_loss(integrity, latest.as_ref()).await;
     }
     integrity.update_metrics();
     if is_doubted || met.is_some() {
         integrity.request_comparison();
+    }
+}
+
+/// Saves that a record is lost, if that is the `damage`. No check could find it again after a restart.
+async fn record_loss(integrity: &Integrity, damage: Option<&mvcc::Error>) {
+    let database = integrity.engine.database().clone();
+    if damage.is_some_and(mvcc::Error::is_lost_record) && !database.standing().lacks_records {
+        // The comparison reports an error.
+        let _ = integrity.engine.background().run(move || database.mark_incomplete()).await;
     }
 }
 
@@ -166,6 +177,8 @@ async fn compare(integrity: &Integrity, must_read: bool) -> Comparison {
     {
         comparison = Comparison::alone(comparison.roll().clone(), engine.id(), digest);
     }
+    let damage = engine.store().kv().peek_damage();
+    record_loss(integrity, damage.as_ref()).await;
     let after = comparison.standing_after(engine.id());
     if let Some(Err(error)) = engine.background().run(move || database.record_standing(&before, after)).await
     {
