@@ -136,9 +136,14 @@ impl Health {
         }
     }
 
+    /// Must follow each message, because a leader can come and go between two ticks.
+    pub(crate) fn observe_leader(&mut self, raft: &Raft) {
+        self.has_known_leader = self.has_known_leader || !raft.soft_state().leader.is_none();
+    }
+
     /// Sends the request of the probe, if it is due.
     pub(crate) fn flush(&mut self, raft: &mut Raft) {
-        self.has_known_leader |= !raft.soft_state().leader.is_none();
+        self.observe_leader(raft);
         self.reads.flush(raft, self.now);
     }
 

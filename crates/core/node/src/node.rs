@@ -226,6 +226,7 @@ impl Node {
                 self.last_missed = message.commit;
             }
             self.raft.step(message);
+            self.health.observe_leader(&self.raft);
         }
     }
 

@@ -37,3 +37,27 @@ fn member_is_sick_if_the_quorum_goes_before_its_first_probe_is_applied() {
     }
     assert!(is_confirmed && node.sickness().is_some());
 }
+
+#[test]
+fn member_is_sick_if_its_first_leader_comes_and_goes_between_two_ticks() {
+    let conf_state = ConfState { voters: (1..=3).map(MemberId).collect(), ..ConfState::default() };
+    let restored = RestoredState { conf_state, ..RestoredState::default() };
+    let mut node = Node::new(Config::new(MemberId(2), 2), restored).unwrap();
+    for (kind, term) in [(MessageKind::Heartbeat, Term(1)), (MessageKind::AppResp, Term(2))] {
+        node.step(Input::Message(Message {
+            kind,
+            from: MemberId(1),
+            to: MemberId(2),
+            term,
+            ..Message::default()
+        }));
+    }
+    assert_eq!((node.status().term, node.status().leader), (Term(2), MemberId::NONE));
+
+    for _ in 0..100 {
+        node.step(Input::Tick);
+        let output = node.take_output();
+        output.persist.iter().for_each(|persist| node.step(Input::Persisted { seq: persist.seq }));
+    }
+    assert!(node.sickness().is_some());
+}
