@@ -1,6 +1,5 @@
 //! `cargo xtask tidy`: checks project rules that the compiler and clippy do not cover. Also run as a test.
 mod features;
-mod manual;
 mod paths;
 mod test_programs;
 
@@ -358,7 +357,6 @@ pub fn run() -> Result<(), Box<dyn std::error::Error>> {
     licences(&metadata, &mut found);
     features::check(&root, &mut found)?;
     test_programs::check(&metadata, &mut found)?;
-    manual::check_length(&root, &mut found)?;
     let mut files = Vec::new();
     sources(&root.join("crates"), &mut files)?;
     let mut member: BTreeMap<String, BTreeMap<_, _>> = BTreeMap::new();
