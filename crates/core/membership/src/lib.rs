@@ -2,7 +2,7 @@
 //!
 //! This crate is internal to Balsa. Its API may change in any release.
 //!
-//! Each member reads a [`List`], and gives a [`Report`] to whoever asks. From these, the leader's [`Keeper`] chooses one
+//! Each member reads a [`List`], and gives a [`Report`] to whoever asks. From these, the leader's [`Reconciler`] chooses one
 //! change at a time. A removed member comes back as [`rejoin`] says. Without a quorum, [`rescue`] only makes offers.
 
 pub mod checks;
@@ -18,6 +18,6 @@ mod wait;
 
 pub use self::list::{List, Listed};
 pub use self::report::{Answer, Answers, Data, Report, Running, State};
-pub use self::table::{HOLD_MS, Keeper, Removal, Step};
+pub use self::table::{HOLD_MS, Reconciler, Removal, Step};
 pub use self::view::View;
 pub use self::wait::{Cause, Wait};

@@ -13,31 +13,31 @@ const RESTORE_FLAGS: &[&str] = &["--timeline=", "--at-time=", "--at-revision=", 
 
 /// The contents of a rescue file.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Order {
+pub struct Approval {
     /// Empty if nothing is ordered.
     pub code: String,
     /// Flags for `etcdutl`.
     pub flags: Vec<String>,
 }
 
-impl Order {
+impl Approval {
     /// Parses a code, and the flags after it.
     ///
     /// # Errors
     /// The file has other words.
-    pub fn parse(file: Vec<u8>) -> Result<Order, String> {
+    pub fn parse(file: Vec<u8>) -> Result<Approval, String> {
         let text = crate::list::lines(file)?.join(" ");
         let mut words = text.split_whitespace().map(str::to_owned);
-        let order = Order { code: words.next().unwrap_or_default(), flags: words.collect() };
-        if !(order.code.is_empty() || order.is_recovery() || order.code.starts_with(RESTORE)) {
-            return Err(format!("{:?} is no code; one begins with {RECOVER} or {RESTORE}", order.code));
+        let approval = Approval { code: words.next().unwrap_or_default(), flags: words.collect() };
+        if !(approval.code.is_empty() || approval.is_recovery() || approval.code.starts_with(RESTORE)) {
+            return Err(format!("{:?} is no code; one begins with {RECOVER} or {RESTORE}", approval.code));
         }
-        let choices = if order.is_recovery() { RECOVER_FLAGS } else { RESTORE_FLAGS };
-        match order.flags.iter().find(|flag| !choices.iter().any(|choice| flag.starts_with(choice))) {
+        let choices = if approval.is_recovery() { RECOVER_FLAGS } else { RESTORE_FLAGS };
+        match approval.flags.iter().find(|flag| !choices.iter().any(|choice| flag.starts_with(choice))) {
             Some(flag) => {
                 Err(format!("{flag:?} cannot follow the code; only these can: {}", choices.join(" ")))
             }
-            None => Ok(order),
+            None => Ok(approval),
         }
     }
 

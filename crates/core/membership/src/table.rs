@@ -51,7 +51,7 @@ pub enum Removal {
 }
 
 /// Remembers for how long the leader has seen something.
-pub struct Keeper {
+pub struct Reconciler {
     hold_ms: u64,
     /// The time, the term and the list of the last round.
     last_round: Option<(u64, u64, List)>,
@@ -61,10 +61,10 @@ pub struct Keeper {
     replaced: BTreeMap<u64, (Vec<String>, u64)>,
 }
 
-impl Keeper {
+impl Reconciler {
     /// `hold_ms` is [`HOLD_MS`], except in a simulation.
-    pub fn new(hold_ms: u64) -> Keeper {
-        Keeper { hold_ms, last_round: None, since: BTreeMap::new(), replaced: BTreeMap::new() }
+    pub fn new(hold_ms: u64) -> Reconciler {
+        Reconciler { hold_ms, last_round: None, since: BTreeMap::new(), replaced: BTreeMap::new() }
     }
 
     /// Begins all waiting times again, after a round without a view.

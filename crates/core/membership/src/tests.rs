@@ -77,9 +77,9 @@ impl View {
 }
 
 /// Returns the first change within 40 s and its second, or what the leader then waits for.
-fn run(keeper: &mut Keeper, start: u64, view: &View) -> Result<(u64, Step), Cause> {
+fn run(reconciler: &mut Reconciler, start: u64, view: &View) -> Result<(u64, Step), Cause> {
     for second in 0.. {
-        match keeper.decide((start + second) * 1000, view) {
+        match reconciler.decide((start + second) * 1000, view) {
             Step::Wait(wait) if second == 40 => return Err(wait.cause),
             Step::Wait(_) => {}
             step => return Ok((second, step)),
@@ -122,7 +122,7 @@ fn table_acts_only_on_evidence() {
         ),
     ];
     for (at, (view, expected)) in rows.into_iter().enumerate() {
-        assert_eq!(run(&mut Keeper::new(HOLD_MS), 0, &view), expected, "row {at}");
+        assert_eq!(run(&mut Reconciler::new(HOLD_MS), 0, &view), expected, "row {at}");
     }
 }
 
@@ -130,24 +130,24 @@ fn table_acts_only_on_evidence() {
 fn member_makes_way_for_its_namesake_only_when_it_is_down() {
     let mut moved = view(&[1, 2, 3], &[1, 2, 4]);
     moved.members[2].name = "m4".into();
-    assert_eq!(run(&mut Keeper::new(HOLD_MS), 0, &moved), Err(Cause::OtherUrls));
+    assert_eq!(run(&mut Reconciler::new(HOLD_MS), 0, &moved), Err(Cause::OtherUrls));
     assert_eq!(
-        run(&mut Keeper::new(HOLD_MS), 0, &moved.silent(3)),
+        run(&mut Reconciler::new(HOLD_MS), 0, &moved.silent(3)),
         Ok((30, Step::Remove(3, Removal::Omitted)))
     );
 }
 
 #[test]
 fn pause_of_the_leader_counts_as_no_evidence_and_replacements_are_rationed() {
-    let mut keeper = Keeper::new(HOLD_MS);
+    let mut reconciler = Reconciler::new(HOLD_MS);
     let mut view = view(&[1, 2, 3], &[1, 2, 3]).wiped(3);
-    keeper.decide(0, &view);
+    reconciler.decide(0, &view);
     for id in 3..6 {
-        assert_eq!(run(&mut keeper, id * 100, &view), Ok((30, Step::Remove(id, Removal::Empty))));
+        assert_eq!(run(&mut reconciler, id * 100, &view), Ok((30, Step::Remove(id, Removal::Empty))));
         view.members[2].id += 1;
     }
-    assert_eq!(run(&mut keeper, 600, &view), Err(Cause::OftenReplaced));
-    assert!(run(&mut keeper, 4000, &view).is_ok());
+    assert_eq!(run(&mut reconciler, 600, &view), Err(Cause::OftenReplaced));
+    assert!(run(&mut reconciler, 4000, &view).is_ok());
 }
 
 #[test]
@@ -219,7 +219,7 @@ fn only_the_first_of_empty_members_restores() {
     assert!(!restores("m2", view(&[], &[1, 2, 3])));
     assert!(!restores("m1", view(&[3], &[1, 2, 3])));
     assert!(!restores("m1", view(&[], &[1, 2, 3]).silent(3)));
-    assert!(rescue::Order::parse("restore-after-timeline-1 --data-dir=/".into()).is_err());
+    assert!(rescue::Approval::parse("restore-after-timeline-1 --data-dir=/".into()).is_err());
 }
 
 #[test]

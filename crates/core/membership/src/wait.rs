@@ -12,7 +12,7 @@ use crate::checks::Risk;
 #[allow(missing_docs, reason = "`text` describes each variant")]
 pub enum Cause {
     BadFile(String),
-    BadOrder(String),
+    BadApproval(String),
     Silent(String),
     Unsupported,
     Stranger,
@@ -40,7 +40,7 @@ impl Cause {
     fn text(&self) -> &'static str {
         match self {
             Cause::BadFile(_) => "cannot use its members file; correct that file",
-            Cause::BadOrder(_) => "cannot use its rescue file; correct or empty that file",
+            Cause::BadApproval(_) => "cannot use its rescue file; correct or empty that file",
             Cause::Silent(_) => {
                 "does not answer; start it, if need be with an empty data directory, or take it off the list"
             }
@@ -132,7 +132,7 @@ impl fmt::Display for Wait {
         f.write_str(&self.about(&self.name))?;
         match &self.cause {
             Cause::BadFile(detail)
-            | Cause::BadOrder(detail)
+            | Cause::BadApproval(detail)
             | Cause::FailedRecovery(detail)
             | Cause::Silent(detail) => {
                 write!(f, " ({detail})")

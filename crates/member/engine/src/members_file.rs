@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use grpc::response_body::Body;
 use http::{Request, Response, StatusCode};
 use logging as log;
-use membership::rescue::Order;
+use membership::rescue::Approval;
 use membership::{Answer, Answers, List, Report};
 use settings::Settings;
 
@@ -50,12 +50,12 @@ pub fn implied(config: &Settings, list: Option<&List>) -> Settings {
 }
 
 /// Reads `--rescue-file`, which may be missing.
-pub async fn read_order(config: &Settings) -> Result<Order, String> {
-    let order = match read_file(config.rescue_file.clone()).await {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Order::default()),
-        read => read.map_err(|error| error.to_string()).and_then(Order::parse),
+pub async fn read_approval(config: &Settings) -> Result<Approval, String> {
+    let approval = match read_file(config.rescue_file.clone()).await {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Approval::default()),
+        read => read.map_err(|error| error.to_string()).and_then(Approval::parse),
     };
-    order.map_err(|error| format!("{}: {error}", config.rescue_file))
+    approval.map_err(|error| format!("{}: {error}", config.rescue_file))
 }
 
 /// Returns the response for [`REPORT_PATH`].
@@ -106,36 +106,42 @@ async fn ask_member(dialer: &Dialer, urls: &[String]) -> Answer {
 
 /// Remembers the last rescue if it has failed, with its time and its error.
 #[derive(Default)]
-pub struct Attempts(Option<(Order, Instant, String)>);
+pub struct Attempts(Option<(Approval, Instant, String)>);
 
 impl Attempts {
-    /// Fails with the last error, until the order has changed or it is time to try again.
-    pub fn admit(&self, order: &Order) -> Result<(), String> {
+    /// Fails with the last error, until the approval has changed or it is time to try again.
+    pub fn admit(&self, approval: &Approval) -> Result<(), String> {
         match &self.0 {
-            Some((failed, at, error)) if failed == order && at.elapsed() < RESCUE_PAUSE => Err(error.clone()),
+            Some((failed, at, error)) if failed == approval && at.elapsed() < RESCUE_PAUSE => {
+                Err(error.clone())
+            }
             Some(_) | None => Ok(()),
         }
     }
 
-    pub fn record(&mut self, order: Order, result: &Result<(), String>) {
-        self.0 = result.clone().err().map(|error| (order, Instant::now(), error));
+    pub fn record(&mut self, approval: Approval, result: &Result<(), String>) {
+        self.0 = result.clone().err().map(|error| (approval, Instant::now(), error));
     }
 }
 
 /// Runs `etcdutl` for the stopped member, so that an ordered rescue has the guards of one by hand. Adds the flags that
 /// all its commands need.
-pub async fn run_etcdutl(config: &Settings, mut args: Vec<String>, order: &Order) -> Result<(), String> {
+pub async fn run_etcdutl(
+    config: &Settings,
+    mut args: Vec<String>,
+    approval: &Approval,
+) -> Result<(), String> {
     let backup = &config.backup;
     args.extend((!config.wal_dir.is_empty()).then(|| format!("--wal-dir={}", config.wal_dir)));
     args.extend((!backup.key_file.is_empty()).then(|| format!("--key-file={}", backup.key_file)));
     args.extend(backup.cloud_metadata.then(|| "--cloud-metadata".into()));
-    args.extend(order.flags.iter().cloned());
+    args.extend(approval.flags.iter().cloned());
 
     let beside = std::env::current_exe().ok().map(|own| own.with_file_name("etcdutl"));
     let program = beside.filter(|path| path.exists()).unwrap_or("etcdutl".into());
     log::warning!(
         "running etcdutl, as the rescue file orders; this takes as long as a copy of the data",
-        "code" = &order.code
+        "code" = &approval.code
     );
     let run = move || Command::new(program).args(args).stdin(Stdio::null()).output();
     let output = tls::blocking::run(run).await.ok_or("no thread is available")?;

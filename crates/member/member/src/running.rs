@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use replica::{Cause, Ids};
 use settings::Settings;
 use tokio::sync::{Notify, oneshot, watch};
-use upkeep::{Caretaker, Repairer};
+use upkeep::{Repairer, Supervisor};
 
 use crate::wiring;
 
@@ -135,7 +135,7 @@ fn live(
 ) {
     let (mut opened, flush_audit_log) = (Some(opened), Arc::new(Mutex::new(None)));
     let (mut repairer, must_stop) = (Repairer::new(&config), Cell::new(false));
-    let caretaker = Caretaker::default();
+    let supervisor = Supervisor::default();
     // The receivers are also gone if the caller has dropped the future of the start.
     let stop_requested = async || {
         tokio::select! {
@@ -149,7 +149,7 @@ fn live(
         let ended = with_runtime(|runtime| {
             let (mut life, member) = runtime.block_on(async {
                 tokio::select! {
-                    started = start_or_repair(&config, &host, &mut repairer, &caretaker, opened.is_none()) => started,
+                    started = start_or_repair(&config, &host, &mut repairer, &supervisor, opened.is_none()) => started,
                     () = stop_requested() => Err("the start was canceled".into()),
                 }
             })?;
@@ -163,7 +163,7 @@ fn live(
                 tokio::select! {
                     () = stop_requested() => {}
                     () = repairer.wait_needed() => needs_repair = true,
-                    () = caretaker.wait_needed() => {}
+                    () = supervisor.wait_needed() => {}
                 }
             }));
             let may_repair = config.auto_repair && !must_stop.get() && end != End::Removed;
@@ -176,7 +176,7 @@ fn live(
                 End::Stopped => !must_stop.get(),
                 End::Removed => {
                     let ids = Ids { member: member.id(), cluster: member.cluster_id() };
-                    !must_stop.get() && caretaker.removed(&config, ids)
+                    !must_stop.get() && supervisor.removed(&config, ids)
                 }
                 End::Failed(fatal) => may_repair && repairer.member_failed(fatal),
                 _ => false,
@@ -214,13 +214,13 @@ async fn start_or_repair(
     config: &Settings,
     host: &Host,
     repairer: &mut Repairer,
-    caretaker: &Caretaker,
+    supervisor: &Supervisor,
     is_restart: bool,
 ) -> Result<(Life, Arc<service::Member>), StartError> {
-    let config = &Box::pin(caretaker.run(config)).await?;
+    let config = &Box::pin(supervisor.run(config)).await?;
     loop {
         Box::pin(repairer.run(config)).await?;
-        match Box::pin(wiring::start(config.clone(), host.clone(), repairer, caretaker)).await {
+        match Box::pin(wiring::start(config.clone(), host.clone(), repairer, supervisor)).await {
             Err(error) if is_restart && tls::blocking::is_lack_of_threads(&error.to_string()) => {
                 logging::warning!(
                     "failed to restart the member; retrying until the limit of processes (pids.max, ulimit -u) allows it",

@@ -7,14 +7,14 @@ use engine::end::End;
 use engine::{Hooks, Host, Life, lifecycle_log, listeners, resources};
 use service::{AuditLog, Member, Tokens, Tracer};
 use settings::Settings;
-use upkeep::{Caretaker, Repairer, Upkeep};
+use upkeep::{Repairer, Supervisor, Upkeep};
 
 /// Opens listeners and files, and starts the threads. Must be called inside a runtime.
 pub async fn start(
     mut config: Settings,
     host: Host,
     repairer: &mut Repairer,
-    caretaker: &Caretaker,
+    supervisor: &Supervisor,
 ) -> Result<(Life, Arc<Member>), StartError> {
     resources::resolve(&mut config);
     let tokens = Arc::new(Tokens::new(&config)?);
@@ -38,7 +38,7 @@ pub async fn start(
                 return Err(error.into());
             }
         };
-        let features = upkeep.features(&engine, repairer, caretaker);
+        let features = upkeep.features(&engine, repairer, supervisor);
         let member = Arc::new(Member::new(engine, tokens, audit, tracer, features.clone()));
         life.attach(member.clone());
         features.into_iter().for_each(|feature| life.attach(feature));

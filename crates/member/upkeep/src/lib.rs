@@ -21,7 +21,7 @@ use faults::Faults;
 use integrity::Integrity;
 pub use integrity::repair::Repairer;
 use members::Members;
-pub use members::stopped::Caretaker;
+pub use members::stopped::Supervisor;
 use space::Space;
 
 /// What the features open before the engine starts, so that wrong settings leave no data directory behind.
@@ -64,7 +64,7 @@ impl Upkeep {
         self,
         engine: &Arc<Engine>,
         repairer: &mut Repairer,
-        caretaker: &Caretaker,
+        supervisor: &Supervisor,
     ) -> Vec<Arc<dyn Feature>> {
         let integrity = Arc::new(Integrity::new(engine.clone(), repairer));
         let backup = Arc::new(Backup::new(engine.clone(), integrity.clone(), self.backup_store));
@@ -75,7 +75,7 @@ impl Upkeep {
             Arc::new(Faults::new(engine.clone())),
         ];
         if !engine.config().members_file.is_empty() {
-            features.push(Arc::new(Members::new(engine.clone(), caretaker.clone())));
+            features.push(Arc::new(Members::new(engine.clone(), supervisor.clone())));
         }
         features
     }

@@ -1,7 +1,7 @@
 //! `--members-file` for a member without data: it follows the list while it waits, and restores the backup on an order.
 
 use logging as log;
-use membership::rescue::{self, Order};
+use membership::rescue::{self, Approval};
 use membership::{Answers, List};
 use settings::{ClusterState, Settings};
 
@@ -62,24 +62,24 @@ pub struct Waiter<'a> {
 
 impl<'a> Waiter<'a> {
     pub async fn new(config: &'a Settings, list: &'a List) -> Waiter<'a> {
-        let leftover_code = members_file::read_order(config).await.ok().map(|order| order.code);
+        let leftover_code = members_file::read_approval(config).await.ok().map(|approval| approval.code);
         Waiter { config, list, attempts: Attempts::default(), leftover_code }
     }
 
     /// Reads the rescue file, and notes whether the leftover code has been removed.
-    async fn read_order(&mut self) -> Result<Order, String> {
-        let order = members_file::read_order(self.config).await?;
-        let leftover_code = self.leftover_code.get_or_insert_with(|| order.code.clone());
-        if *leftover_code != order.code {
+    async fn read_approval(&mut self) -> Result<Approval, String> {
+        let approval = members_file::read_approval(self.config).await?;
+        let leftover_code = self.leftover_code.get_or_insert_with(|| approval.code.clone());
+        if *leftover_code != approval.code {
             leftover_code.clear();
         }
-        Ok(order)
+        Ok(approval)
     }
 
     /// Returns a better reason to wait than that of `--auto-bootstrap`, if there is one. `restorable` is the last
     /// timeline of the backup, if no cluster is known to run.
     pub async fn round(&mut self, dialer: &Dialer, restorable: Option<u64>) -> Option<String> {
-        let order = self.read_order().await;
+        let approval = self.read_approval().await;
         let answers = members_file::ask_others(dialer, self.list, &self.config.name).await;
         if let Some(reason) = explain_cluster(&answers) {
             return Some(reason);
@@ -92,8 +92,8 @@ impl<'a> Waiter<'a> {
             ));
         }
         let code = rescue::restore_code(&self.config.backup.url, timeline);
-        Some(match order {
-            Ok(order) if order.code != code => format!(
+        Some(match approval {
+            Ok(approval) if approval.code != code => format!(
                 "all listed members are empty, and the backup has the history of a cluster. Mount their volumes, or list \
                  members that have data. Otherwise restore the backup, which loses the writes after it. {}",
                 rescue::offer(&code)
@@ -106,15 +106,15 @@ impl<'a> Waiter<'a> {
                  its volumes, or list its members. To restore anyway, empty the --rescue-file (Helm: the value \
                  'rescue'), and wait until this member offers the code again"
             ),
-            Ok(order) => {
-                self.restore(order, timeline).await.err().unwrap_or("it has restored the backup".into())
+            Ok(approval) => {
+                self.restore(approval, timeline).await.err().unwrap_or("it has restored the backup".into())
             }
             Err(error) => format!("it cannot use {error}"),
         })
     }
 
-    async fn restore(&mut self, order: Order, timeline: u64) -> Result<(), String> {
-        self.attempts.admit(&order)?;
+    async fn restore(&mut self, approval: Approval, timeline: u64) -> Result<(), String> {
+        self.attempts.admit(&approval)?;
         let (config, urls) = (self.config, &self.list.entries()[0].peer_urls);
         let alone = Vec::from_iter(urls.iter().map(|url| format!("{}={url}", config.name)));
         let args = vec![
@@ -127,8 +127,8 @@ impl<'a> Waiter<'a> {
             format!("--initial-cluster={}", alone.join(",")),
             restore_token(timeline),
         ];
-        let result = members_file::run_etcdutl(config, args, &order).await;
-        self.attempts.record(order, &result);
+        let result = members_file::run_etcdutl(config, args, &approval).await;
+        self.attempts.record(approval, &result);
         result
     }
 }

@@ -1,4 +1,4 @@
-//! `--members-file` for a running member. It reports its list. As the leader, it executes the steps of the [`Keeper`], and
+//! `--members-file` for a running member. It reports its list. As the leader, it executes the steps of the [`Reconciler`], and
 //! without a leader it looks for a rescue.
 
 pub mod stopped;
@@ -15,12 +15,12 @@ use golang::hex;
 use http::StatusCode;
 use logging as log;
 use membership::{
-    Answer, Cause, Data, Keeper, List, Listed, Removal, Report, Running, State, Step, View, Wait,
+    Answer, Cause, Data, List, Listed, Reconciler, Removal, Report, Running, State, Step, View, Wait,
 };
 use parking_lot::Mutex;
 use raft::{ConfChangeKind, MemberId};
 
-use self::stopped::Caretaker;
+use self::stopped::Supervisor;
 
 /// Interval at which the leader compares the lists while all is in order.
 const SETTLED_INTERVAL: Duration = Duration::from_secs(10);
@@ -29,7 +29,7 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 
 pub struct Members {
     engine: Arc<Engine>,
-    caretaker: Caretaker,
+    supervisor: Supervisor,
     /// The contents of the file, unless it is unusable.
     list: Mutex<Option<List>>,
     /// What this member waits for, and when it has logged that.
@@ -68,19 +68,19 @@ impl Feature for Members {
 }
 
 impl Members {
-    pub fn new(engine: Arc<Engine>, caretaker: Caretaker) -> Members {
-        Members { engine, caretaker, list: Mutex::default(), wait: Mutex::default() }
+    pub fn new(engine: Arc<Engine>, supervisor: Supervisor) -> Members {
+        Members { engine, supervisor, list: Mutex::default(), wait: Mutex::default() }
     }
 
     async fn follow_list(&self) {
         let (engine, start) = (&self.engine, Instant::now());
-        let mut keeper = Keeper::new(membership::HOLD_MS);
+        let mut reconciler = Reconciler::new(membership::HOLD_MS);
         let mut asked = start;
         loop {
             let may_rest = asked.elapsed() < SETTLED_INTERVAL && self.wait.lock().is_none();
             let step = match self.read_list().await.map(|list| self.view(list)) {
                 Err(wait) => {
-                    keeper.interrupt();
+                    reconciler.interrupt();
                     Step::Wait(wait)
                 }
                 Ok(view) if !engine.leadership().has_leader() => {
@@ -89,9 +89,9 @@ impl Members {
                 Ok(view) if engine.leadership().is_leader() && !(may_rest && view.is_settled()) => {
                     asked = Instant::now();
                     match self.ask_as_leader(view).await {
-                        Some(view) => keeper.decide(start.elapsed().as_millis() as u64, &view),
+                        Some(view) => reconciler.decide(start.elapsed().as_millis() as u64, &view),
                         None => {
-                            keeper.interrupt();
+                            reconciler.interrupt();
                             Step::Rest
                         }
                     }
@@ -164,14 +164,16 @@ impl Members {
         let view = self.ask(view).await?;
         let wait = membership::rescue::survivor(&view)?;
         let Cause::Survivor(code) = &wait.cause else { return Some(wait) };
-        match members_file::read_order(self.engine.config()).await {
-            Ok(order) if order.code == *code => {
-                if let Err(error) = self.caretaker.request_recovery(order, membership::rescue::heard(&view)) {
+        match members_file::read_approval(self.engine.config()).await {
+            Ok(approval) if approval.code == *code => {
+                if let Err(error) =
+                    self.supervisor.request_recovery(approval, membership::rescue::heard(&view))
+                {
                     return Some(self.own_problem(Cause::FailedRecovery(error)));
                 }
             }
             Ok(_) => {}
-            Err(error) => return Some(self.own_problem(Cause::BadOrder(error))),
+            Err(error) => return Some(self.own_problem(Cause::BadApproval(error))),
         }
         Some(wait)
     }

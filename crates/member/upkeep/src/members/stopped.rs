@@ -12,7 +12,7 @@ use engine::peer::client::Dialer;
 use engine::{Standby, listeners};
 use logging as log;
 use membership::rejoin;
-use membership::rescue::Order;
+use membership::rescue::Approval;
 use parking_lot::Mutex;
 use replica::Ids;
 use settings::{ClusterState, Settings};
@@ -24,21 +24,21 @@ const LOG_BYTES: u64 = 128 << 20;
 enum Task {
     Rejoin(Ids),
     /// With the names or ids of the members that are known to have no quorum.
-    Recover(Order, Vec<String>),
+    Recover(Approval, Vec<String>),
 }
 
 /// Carries a task from one run of a member to the time before the next.
 #[derive(Clone, Default)]
-pub struct Caretaker {
+pub struct Supervisor {
     task: watch::Sender<Option<Task>>,
     attempts: Arc<Mutex<Attempts>>,
 }
 
-impl Caretaker {
+impl Supervisor {
     /// Fails with the error of the last attempt, until it is time for another.
-    pub(super) fn request_recovery(&self, order: Order, lost: Vec<String>) -> Result<(), String> {
-        self.attempts.lock().admit(&order)?;
-        self.task.send_replace(Some(Task::Recover(order, lost)));
+    pub(super) fn request_recovery(&self, approval: Approval, lost: Vec<String>) -> Result<(), String> {
+        self.attempts.lock().admit(&approval)?;
+        self.task.send_replace(Some(Task::Recover(approval, lost)));
         Ok(())
     }
 
@@ -63,9 +63,9 @@ impl Caretaker {
             .map_err(|error| failed_move(config, &error))?;
         match self.task.send_replace(None).or(interrupted_recovery(config).await) {
             Some(Task::Rejoin(ids)) => wait_and_set_aside(config, ids).await?,
-            Some(Task::Recover(order, lost)) => {
-                let result = recover(config, &order, &lost).await;
-                self.attempts.lock().record(order, &result);
+            Some(Task::Recover(approval, lost)) => {
+                let result = recover(config, &approval, &lost).await;
+                self.attempts.lock().record(approval, &result);
             }
             None => {}
         }
@@ -137,17 +137,17 @@ async fn interrupted_recovery(config: &Settings) -> Option<Task> {
     if !OsDisk.exists(&config.wal_path().join(wal::FENCE)) {
         return None;
     }
-    let order = members_file::read_order(config).await.ok().filter(Order::is_recovery)?;
+    let approval = members_file::read_approval(config).await.ok().filter(Approval::is_recovery)?;
     let list = members_file::read(config).await.ok()?;
     let mut config = config.clone();
     listeners::generate_certificates(&mut config).ok()?;
     let answers = members_file::ask_others(&Dialer::new(&config).ok()?, &list, &config.name).await;
     let has_leader = answers.running().any(|(_, running)| running.leader != 0);
     let lost = list.entries().iter().filter(|listed| answers.agreeing(listed, &list).is_some());
-    (!has_leader).then(|| Task::Recover(order, lost.map(|listed| listed.name.clone()).collect()))
+    (!has_leader).then(|| Task::Recover(approval, lost.map(|listed| listed.name.clone()).collect()))
 }
 
-async fn recover(config: &Settings, order: &Order, lost: &[String]) -> Result<(), String> {
+async fn recover(config: &Settings, approval: &Approval, lost: &[String]) -> Result<(), String> {
     let _standby = Standby::start(config.clone(), "this member is recovering the cluster").ok();
     let mut args =
         vec!["recover".into(), config.data_dir.clone(), "--yes".into(), format!("--lost={}", lost.join(","))];
@@ -155,5 +155,5 @@ async fn recover(config: &Settings, order: &Order, lost: &[String]) -> Result<()
         args.push(format!("--backup-url={}", config.backup.url));
         args.push(format!("--backup-interval={}", golang::duration(config.backup.interval)));
     }
-    members_file::run_etcdutl(config, args, order).await
+    members_file::run_etcdutl(config, args, approval).await
 }

@@ -1,7 +1,7 @@
 //! The rounds of questions of leaders, removed members and empty ones, as in `upkeep/src/members` and
 //! `engine/src/bootstrap/founding.rs`. Answers are given when a round begins, and take effect after a delay.
 
-use membership::{Answer, Answers, Keeper, List, Removal, Report, Running, State, Step, View, rejoin};
+use membership::{Answer, Answers, List, Reconciler, Removal, Report, Running, State, Step, View, rejoin};
 use node::Input;
 use proto::membershippb::{Attributes, ClusterMemberAttrSetRequest};
 use raft::{ConfChange, ConfChangeKind, MemberId, Role};
@@ -43,7 +43,7 @@ pub(super) struct Task {
     is_confirmed: bool,
     /// A leader whose members are settled asks nobody until this time.
     rests_until_ms: u64,
-    keeper: Option<Keeper>,
+    reconciler: Option<Reconciler>,
     checker: StepChecker,
 }
 
@@ -55,8 +55,8 @@ impl Task {
         }
     }
 
-    fn keeper(&mut self) -> &mut Keeper {
-        self.keeper.get_or_insert_with(|| Keeper::new(HOLD_MS))
+    fn reconciler(&mut self) -> &mut Reconciler {
+        self.reconciler.get_or_insert_with(|| Reconciler::new(HOLD_MS))
     }
 }
 
@@ -106,7 +106,7 @@ impl World {
         let own = &self.fleet.hosts[&host];
         let id = own.id;
         let Some(list) = own.file.parse() else {
-            self.fleet.host(host).task.keeper().interrupt();
+            self.fleet.host(host).task.reconciler().interrupt();
             return Ok(Phase::Sleeping);
         };
         if !own.has_data {
@@ -229,10 +229,10 @@ impl World {
 
         let task = &mut self.fleet.host(host).task;
         if !task.is_confirmed || !is_current {
-            task.keeper().interrupt();
+            task.reconciler().interrupt();
             return Ok(Step::Rest);
         }
-        let step = task.keeper().decide(now_ms, view);
+        let step = task.reconciler().decide(now_ms, view);
         task.checker.check(&step, truth, &conf.unwrap_or_default(), now_ms)?;
         task.rests_until_ms = if matches!(step, Step::Wait(_)) { 0 } else { now_ms + SETTLED_INTERVAL_MS };
         self.trace(view.own, || format!("the table says {step:?}"));
