@@ -10,6 +10,7 @@ mod direct;
 mod map;
 mod mem;
 mod os;
+mod pinned;
 mod space;
 mod system;
 
@@ -20,6 +21,7 @@ use std::sync::Arc;
 pub use map::{Map, StableBorrows};
 pub use mem::{MemDisk, SpaceReport};
 pub use os::OsDisk;
+pub use pinned::PinnedDisk;
 pub use space::{can_spare, is_full, with_reserve};
 
 /// A file system, real or simulated.

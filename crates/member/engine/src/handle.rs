@@ -155,6 +155,7 @@ pub struct Engine {
     /// Notified when this member has raised its alarm NOSPACE.
     nospace_raised: Notify,
     database: Database,
+    disk: Arc<disk::PinnedDisk>,
     /// [`Database::is_wrong`] as last published.
     is_wrong: watch::Sender<bool>,
     /// See [`Engine::has_intact_peer`].
@@ -400,6 +401,11 @@ impl Engine {
             *is_wrong
         });
         let _ = self.push(Input::Suspect { is_suspect: self.database.standing().is_suspect() });
+    }
+
+    /// Returns the disk through which all files in the data directory must be written.
+    pub fn disk(&self) -> &Arc<disk::PinnedDisk> {
+        &self.disk
     }
 
     /// Returns the status of the consensus state machine.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use disk::{Disk, OsDisk};
+use disk::{Disk, PinnedDisk};
 use golang::hex;
 use grpc::connections::Limits;
 use grpc::security::Security;
@@ -88,10 +88,13 @@ impl Life {
             log::info!("pprof is enabled", "path" = "/debug/pprof");
         }
 
-        let disk: Arc<dyn Disk> = Arc::new(OsDisk);
+        let pinned = Arc::new(PinnedDisk::default());
+        let disk: Arc<dyn Disk> = pinned.clone();
         let files = Files::new(&disk, &config, host.waits_for_lock);
         let is_restart = files.exist();
-        if !is_restart {
+        if is_restart {
+            pin_directories(&pinned, &config);
+        } else {
             task::root_user::check(&config)?;
         }
         let config = if is_restart { config } else { bootstrap::discovery::prepare(&config).await? };
@@ -118,6 +121,7 @@ impl Life {
             false => files.first_start(&config, &dialer).await.map_err(StartError::from),
         };
         let restored = restored.inspect_err(|error| failed(error))?;
+        pin_directories(&pinned, &config);
         lifecycle_log::booted(&config, &restored);
         let started = StartTimes { begun, opened: begun.elapsed(), took: restored.took };
 
@@ -134,7 +138,7 @@ impl Life {
         let parts = Parts {
             config,
             host,
-            disk,
+            disk: pinned,
             database,
             dialer,
             hooks,
@@ -461,6 +465,12 @@ impl Standby {
     /// Sets why the member is not ready.
     pub fn set_reason(&self, reason: &str) {
         self.probes.set_reason(reason);
+    }
+}
+
+fn pin_directories(disk: &PinnedDisk, config: &Config) {
+    for dir in [config.data_dir.clone().into(), config.snap_path(), config.wal_path()] {
+        disk.pin(&dir);
     }
 }
 

@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ::raft::{Index, MemberId};
-use disk::Disk;
+use disk::PinnedDisk;
 use node::{Input, Node};
 use parking_lot::Mutex;
 use replica::{
@@ -62,7 +62,7 @@ pub struct Hooks {
 pub struct Parts {
     pub config: Arc<Settings>,
     pub host: Host,
-    pub disk: Arc<dyn Disk>,
+    pub disk: Arc<PinnedDisk>,
     pub database: replica::Database,
     pub dialer: Dialer,
     pub hooks: Hooks,
@@ -252,6 +252,7 @@ fn new_engine(
         is_wrong: watch::Sender::new(false),
         has_intact_peer: true.into(),
         database: parts.database.clone(),
+        disk: parts.disk.clone(),
         snap: threads.snap.clone(),
         failure: parts.failure.clone(),
         proposed_kib: Semaphore::new(budgets.proposals / 1024),

@@ -241,7 +241,7 @@ fn ship(backup: &Backup, remote: &Remote, stopping: &mpsc::Receiver<()>) -> Resu
             note.carryover = shipper.carryover();
         }
         if is_due && note != saved {
-            match note.save(engine.config()) {
+            match note.save(engine.disk().as_ref(), engine.config()) {
                 Ok(()) => saved.clone_from(&note),
                 Err(error) => log::warning!(
                     "failed to note the end of the backup; check the disk",

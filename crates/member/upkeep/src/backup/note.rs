@@ -40,13 +40,13 @@ impl Note {
         read().filter(|note| note.url == url).unwrap_or(Note { url, ..Note::default() })
     }
 
-    pub fn save(&self, config: &Config) -> io::Result<()> {
+    pub fn save(&self, disk: &dyn Disk, config: &Config) -> io::Result<()> {
         let temporary = path(config).with_extension("tmp");
-        let file = OsDisk.open(&temporary, Open::truncate(0o600))?;
+        let file = disk.open(&temporary, Open::truncate(0o600))?;
         file.write_at(&self.encode_to_vec(), 0)?;
         file.sync()?;
-        OsDisk.rename(&temporary, &path(config))?;
-        OsDisk.sync_dir(&config.member_dir())
+        disk.rename(&temporary, &path(config))?;
+        disk.sync_dir(&config.member_dir())
     }
 
     /// Fails if the file system of a directory is not mounted. The disk below it must not stand in for it.

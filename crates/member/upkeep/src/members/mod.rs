@@ -41,6 +41,7 @@ impl Feature for Members {
         Box::pin(async move {
             tokio::select! {
                 () = self.follow_list() => {}
+                () = self.watch_directories() => {}
                 () = self.engine.wait_stopping() => {}
             }
         })
@@ -102,6 +103,20 @@ impl Members {
                 log::warning!("failed to change the members; retrying", "error" = status.message.to_string());
             }
             tokio::time::sleep(INTERVAL).await;
+        }
+    }
+
+    /// Ends the member as soon as a volume hides its files, because it would acknowledge writes that nobody finds again.
+    async fn watch_directories(&self) {
+        let engine = &self.engine;
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            let disk = engine.disk().clone();
+            let dirs = [engine.config().snap_path(), engine.config().wal_path()];
+            let check = move || dirs.iter().try_for_each(|dir| disk.check(dir));
+            if let Some(Err(error)) = engine.background().run(check).await {
+                return engine.failure().set("the data directory has changed", &error);
+            }
         }
     }
 

@@ -6,7 +6,6 @@ mod peer;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use disk::OsDisk;
 use engine::feature::{Feature, Route};
 use engine::metrics::Row;
 use engine::{Engine, status};
@@ -128,7 +127,7 @@ async fn record_origin(engine: &Arc<Engine>) {
 }
 
 fn origin_file(engine: &Engine) -> OriginFile {
-    OriginFile::new(Arc::new(OsDisk), engine.config().member_dir())
+    OriginFile::new(engine.disk().clone(), engine.config().member_dir())
 }
 
 fn log_unsaved(error: std::io::Error) {
