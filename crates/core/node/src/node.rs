@@ -434,6 +434,7 @@ impl Node {
             first_index: self.raft.first_index(),
             last_index: self.raft.last_index(),
             last_term: self.raft.term_at(self.raft.last_index()).unwrap_or_default(),
+            terms: self.raft.terms(),
             conf_state: self.raft.conf_state(),
             peers: self
                 .raft

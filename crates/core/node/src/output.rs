@@ -124,6 +124,8 @@ pub struct Status {
     pub last_index: Index,
     /// Term of the last entry.
     pub last_term: Term,
+    /// The terms of the last compacted entry and of all later ones, each with its first index among them.
+    pub terms: Vec<(Term, Index)>,
     /// Current membership.
     pub conf_state: ConfState,
     /// Status of all members, ordered by id. Empty unless this member is the leader.

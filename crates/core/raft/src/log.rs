@@ -156,6 +156,14 @@ impl Log {
         self.entries.get(self.position(index)?).map(|entry| entry.term)
     }
 
+    pub(crate) fn terms(&self) -> Vec<(Term, Index)> {
+        let next = |&(term, _): &(Term, Index)| {
+            let first = self.entries.get(self.entries.partition_point(|entry| entry.term <= term))?;
+            (first.term > term).then_some((first.term, first.index))
+        };
+        std::iter::successors(Some((self.start_term, self.start)), next).collect()
+    }
+
     pub(crate) fn matches(&self, index: Index, term: Term) -> bool {
         self.term(index) == Some(term)
     }

@@ -590,6 +590,12 @@ impl Raft {
         self.log.term(index)
     }
 
+    /// Returns the terms of the last compacted entry and of all later ones, each with its first index among them.
+    #[must_use]
+    pub fn terms(&self) -> Vec<(Term, Index)> {
+        self.log.terms()
+    }
+
     /// Returns the entry at `index` if it is in memory.
     #[must_use]
     pub fn entry(&self, index: Index) -> Option<&Entry> {
