@@ -115,7 +115,7 @@ impl Classify for DataDirError {
             Self::Backend(error) => error.classify(),
             Self::Store(error) => error.classify(),
             Self::DamagedDatabase(_) => Cause::DamagedDatabase,
-            Self::DamagedLog(_) => Cause::DamagedLog,
+            Self::DamagedLog(_) | Self::FalseMembers(_) => Cause::DamagedLog,
             Self::Damaged(_)
             | Self::Unseeded(_)
             | Self::CannotForce { .. }

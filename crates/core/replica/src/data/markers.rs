@@ -36,6 +36,11 @@ pub(super) fn numbers<const N: usize>(names: &[String], prefix: &str) -> impl It
 }
 
 impl Database {
+    /// Reads [`Standing::history`]. Writes nothing.
+    pub fn stored_history(&self) -> Option<u64> {
+        self.read_markers().ok()?.0.history
+    }
+
     /// Returns the stored standing, and the files that store it.
     pub(super) fn read_markers(&self) -> io::Result<(Standing, BTreeSet<PathBuf>)> {
         let names = self.disk.list(disk::parent(&self.dir))?;

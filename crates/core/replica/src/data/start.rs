@@ -107,6 +107,9 @@ pub enum DataDirError {
     DamagedDatabase(String),
     #[error("{0}")]
     DamagedLog(String),
+    /// The log may have entries that were committed without a quorum.
+    #[error("{0}")]
+    FalseMembers(String),
     /// The first start was interrupted after the log was created and before the first entries were written.
     #[error(
         "the log of member {0:x} is empty and --initial-cluster does not name that member: \
@@ -376,7 +379,7 @@ impl DataDir {
         let findings = Findings::stored(&self.database).map_err(|error| self.database.disk_error(error))?;
         match findings.admit(purpose) {
             Ok(warnings) => Ok(warnings.into_iter().map(|doubt| doubt.finding).collect()),
-            Err(doubt) => Err(DataDirError::DamagedLog(doubt.finding.explain(self.database.member_name()))),
+            Err(doubt) => Err(DataDirError::FalseMembers(doubt.finding.explain(self.database.member_name()))),
         }
     }
 

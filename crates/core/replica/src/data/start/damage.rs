@@ -29,7 +29,10 @@ impl super::DataDir {
                 format!("start this one with --auto-repair or run '{replace}'"),
             ),
             cause if cause == Cause::DamagedLog || is_incomplete => (
-                DataDirError::DamagedLog,
+                match error {
+                    DataDirError::FalseMembers(_) => DataDirError::FalseMembers,
+                    _ => DataDirError::DamagedLog,
+                },
                 format!("run '{replace}', because a member cannot keep its id without an intact log"),
             ),
             _ => return error,

@@ -179,7 +179,7 @@ impl Judged {
         if !options.force_new_cluster {
             let voters =
                 log.snapshots.iter().flat_map(|record| &record.conf_state).flat_map(|state| &state.voters);
-            record.check_promotions(&database, voters.map(|id| id.0)).map_err(DataDirError::DamagedLog)?;
+            record.check_promotions(&database, voters.map(|id| id.0)).map_err(DataDirError::FalseMembers)?;
         }
         let members = record.members(&database).map_err(DataDirError::DamagedDatabase)?;
         self.had_false_members = !same_roles(&members, &stored);
