@@ -25,7 +25,11 @@ pub fn run(config: Config) -> Result<Option<i32>, StartError> {
 pub fn run_settings(config: Settings) -> Result<Option<i32>, StartError> {
     log::take_over();
     cli::file_limit::raise();
-    let on_fatal = if config.auto_repair { exit_unless_repairable } else { exit };
+    let on_fatal = match (config.members_file.is_empty(), config.auto_repair) {
+        (false, _) => exit_unless_data_is_unusable,
+        (true, true) => exit_unless_repairable,
+        (true, false) => exit,
+    };
     let host = Host { command_line: config::command_line(), waits_for_lock: true, on_fatal: Some(on_fatal) };
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         // A signal during the start ends the process at once. This is safe, because the start can be repeated.
@@ -74,6 +78,14 @@ fn exit_unless_repairable(fatal: &Fatal) {
     match fatal.is_damaged_database() {
         true => log::error!(fatal.what, "error" = &fatal.error),
         false => exit(fatal),
+    }
+}
+
+/// Like [`exit`], but lets a member that cannot use its data stop, and wait for its repair or replacement.
+fn exit_unless_data_is_unusable(fatal: &Fatal) {
+    match fatal.fault() {
+        Some(_) => log::error!(fatal.what, "error" = &fatal.error),
+        None => exit(fatal),
     }
 }
 

@@ -2,22 +2,26 @@
 //!
 //! This crate is internal to Balsa. Its API may change in any release.
 //!
-//! Each member reads a [`List`], and gives a [`Report`] to whoever asks. From these, the leader's [`Reconciler`] chooses one
-//! change at a time. A removed member comes back as [`rejoin`] says. Without a quorum, [`rescue`] only makes offers.
+//! Each member reads a [`List`], and gives a [`Report`] to whoever asks. From these, the leader's [`Reconciler`] chooses
+//! one change at a time. A member that does not serve yet follows the table in [`start`]. Without a quorum, [`rescue`]
+//! only makes offers.
 
 pub mod checks;
+mod history;
 mod list;
 pub mod rejoin;
 mod report;
 pub mod rescue;
+pub mod start;
 mod table;
 #[cfg(test)]
 mod tests;
 mod view;
 mod wait;
 
+pub use self::history::{Beginning, History, Relation};
 pub use self::list::{List, Listed};
-pub use self::report::{Answer, Answers, Data, Report, Running, State};
+pub use self::report::{Answer, Answers, Bootstrap, Data, Report, Running, State};
 pub use self::table::{HOLD_MS, Reconciler, Removal, Step};
 pub use self::view::View;
 pub use self::wait::{Cause, Wait};

@@ -5,37 +5,10 @@ use std::path::Path;
 
 use disk::Disk;
 
-use crate::{Answers, Data, List};
-
 /// Begins the name of the directory with the old files. The old id follows.
 const KEPT: &str = "removed-";
 /// Ends that name until all files are in place.
 const UNFINISHED: &str = ".tmp";
-
-/// Decides whether the member `name` may give up the files that it had as `id` in `cluster`.
-///
-/// # Errors
-/// It must wait, for this reason.
-pub fn check(name: &str, cluster: u64, id: u64, list: &List, answers: &Answers) -> Result<(), &'static str> {
-    if !list.has(name) {
-        return Err("the members file omits it; stop it, or list it again");
-    }
-    let own_cluster = || answers.running().filter(|(_, running)| running.cluster == cluster);
-    // The leader itself may not be listed.
-    let witness = own_cluster().find(|(_, running)| running.leader != 0 && running.removed.contains(&id));
-    let Some((report, _)) = witness else {
-        return Err(
-            "no listed member that has a leader confirms that; start the others. If they were restored, or are not listed, give this one an empty data directory",
-        );
-    };
-    if own_cluster().any(|(_, running)| running.data == Data::Disputed) {
-        return Err("the data of its cluster is disputed; run 'etcdctl diagnostic'");
-    }
-    if report.list != Some(list.to_string()) {
-        return Err("its cluster reports another list; give all members the same file");
-    }
-    Ok(())
-}
 
 /// Moves the files of the stopped member `id` to `removed-ID` in `data_dir`. A log outside of `member` stays on its own
 /// file system, in a directory of the same name. Returns that name.

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use store::Member;
 
-use crate::{List, Listed};
+use crate::{Beginning, List, Listed};
 
-/// The statement of a member that has `--members-file`.
+/// What a member says about itself.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Report {
     /// Its `--name`.
@@ -15,6 +16,33 @@ pub struct Report {
     pub list: Option<String>,
     /// Whether it has data.
     pub state: State,
+    /// Whether it would bootstrap a cluster. A member that runs does not say, and neither does Balsa 0.1.3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bootstrap: Option<Bootstrap>,
+}
+
+impl Report {
+    /// Returns its state, if it runs on its data.
+    pub fn running(&self) -> Option<&Running> {
+        match &self.state {
+            State::Runs(running) => Some(running),
+            State::Empty | State::Incomplete | State::Unusable { .. } => None,
+        }
+    }
+
+    pub(crate) fn is_ready_to_bootstrap(&self) -> bool {
+        matches!(self.bootstrap, Some(Bootstrap::Ready(_)))
+    }
+}
+
+/// Whether a member would bootstrap a cluster.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Bootstrap {
+    /// It is empty, and would create the cluster with this id.
+    Ready(u64),
+    /// It knows this reason against a new cluster.
+    Objects(String),
 }
 
 /// Whether a member has data.
@@ -25,6 +53,13 @@ pub enum State {
     Empty,
     /// It has a database, but no log.
     Incomplete,
+    /// It has data, or may have some, but cannot run on it.
+    Unusable {
+        /// What is wrong.
+        reason: String,
+        /// Its id, if it has compared its history with the leader's, and asks to be replaced.
+        replace: Option<u64>,
+    },
     /// It runs on its data.
     Runs(Running),
 }
@@ -34,7 +69,7 @@ pub enum State {
 pub struct Running {
     /// The id of its cluster.
     pub cluster: u64,
-    /// Its own id.
+    /// Its own id. Without a members file it is 0, and only the cluster, the members and the origin are known.
     pub id: u64,
     /// The id of its leader, or 0.
     pub leader: u64,
@@ -48,6 +83,25 @@ pub struct Running {
     pub removed: Vec<u64>,
     /// What keeps the cluster from its list, as far as this member knows.
     pub waits_for: Option<String>,
+    /// The members that it has applied.
+    #[serde(default)]
+    pub members: Vec<Member>,
+    /// How its cluster has begun.
+    #[serde(default)]
+    pub beginning: Beginning,
+    /// The terms of the entries that it has in memory, each with its first index among them.
+    #[serde(default)]
+    pub terms: Vec<(u64, u64)>,
+}
+
+impl Running {
+    pub(crate) fn is_leader(&self) -> bool {
+        self.id != 0 && self.leader == self.id
+    }
+
+    pub(crate) fn has_member(&self, id: u64) -> bool {
+        self.members.iter().any(|member| member.id == id)
+    }
 }
 
 /// What is known about a database.
@@ -65,6 +119,7 @@ pub enum Data {
 
 /// The result of asking at an address, which may have passed to another member.
 #[derive(Clone, Debug, PartialEq)]
+#[allow(clippy::large_enum_variant, reason = "a round has few answers, and most are reports")]
 pub enum Answer {
     /// Somebody has reported.
     Report(Report),
@@ -95,6 +150,10 @@ impl Answers {
     /// Returns whether `listed` itself says that it has no data.
     pub(crate) fn is_empty(&self, listed: &Listed, list: &List) -> bool {
         self.agreeing(listed, list).is_some_and(|report| report.state == State::Empty)
+    }
+
+    pub(crate) fn leaders(&self) -> impl Iterator<Item = &Running> {
+        self.running().map(|(_, running)| running).filter(|running| running.is_leader())
     }
 
     /// Returns all who run on data, of whatever cluster.

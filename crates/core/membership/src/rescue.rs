@@ -1,12 +1,13 @@
-//! Offers a way out of a lost quorum. A person accepts by putting the code of the offer into the `--rescue-file`.
+//! Offers a way out of a disaster. A person approves by putting the code of the offer into the `--rescue-file`.
 //!
 //! A code names one incident, so a forgotten one orders nothing later. Only one member acts, and becomes a cluster of its
 //! own. The leader's table then adds the others.
 
-use crate::{Answers, Cause, Data, List, Listed, View, Wait, checks};
+use crate::{Answers, Cause, Data, List, Listed, State, View, Wait, checks};
 
 const RECOVER: &str = "recover-";
 const RESTORE: &str = "restore-after-timeline-";
+const SALVAGE: &str = "salvage-";
 /// The flags of `etcdutl` that may follow each kind of code.
 const RECOVER_FLAGS: &[&str] = &["--timeline=", "--backup-url=", "--lost="];
 const RESTORE_FLAGS: &[&str] = &["--timeline=", "--at-time=", "--at-revision=", "--at-index="];
@@ -29,8 +30,15 @@ impl Approval {
         let text = crate::list::lines(file)?.join(" ");
         let mut words = text.split_whitespace().map(str::to_owned);
         let approval = Approval { code: words.next().unwrap_or_default(), flags: words.collect() };
-        if !(approval.code.is_empty() || approval.is_recovery() || approval.code.starts_with(RESTORE)) {
-            return Err(format!("{:?} is no code; one begins with {RECOVER} or {RESTORE}", approval.code));
+        let code = &approval.code;
+        if !(code.is_empty() || [RECOVER, RESTORE, SALVAGE].iter().any(|kind| code.starts_with(kind))) {
+            return Err(format!("{code:?} is no code; one begins with {RECOVER}, {RESTORE} or {SALVAGE}"));
+        }
+        if approval.is_salvage() && !approval.flags.is_empty() {
+            return Err(
+                "nothing can follow the code of a salvage; for other flags, run 'etcdutl salvage' yourself"
+                    .into(),
+            );
         }
         let choices = if approval.is_recovery() { RECOVER_FLAGS } else { RESTORE_FLAGS };
         match approval.flags.iter().find(|flag| !choices.iter().any(|choice| flag.starts_with(choice))) {
@@ -39,6 +47,11 @@ impl Approval {
             }
             None => Ok(approval),
         }
+    }
+
+    /// Returns whether the code is one of [`salvage_code`].
+    pub fn is_salvage(&self) -> bool {
+        self.code.starts_with(SALVAGE)
     }
 
     /// Returns whether the code is one of [`survivor`].
@@ -63,8 +76,12 @@ pub fn survivor(view: &View) -> Option<Wait> {
         return missing_voter(view);
     }
     // Whoever is not heard may have the best copy, or know of later members.
-    let unheard =
-        view.list.entries().iter().find(|listed| view.answers.agreeing(listed, &view.list).is_none());
+    let is_heard = |listed: &Listed| {
+        view.answers
+            .agreeing(listed, &view.list)
+            .is_some_and(|report| !matches!(report.state, State::Unusable { .. }))
+    };
+    let unheard = view.list.entries().iter().find(|listed| !is_heard(listed));
     if let Some(listed) = unheard {
         return Some(match view.members.iter().find(|member| listed.is(member)) {
             Some(member) if view.running(member).is_some() => Wait::for_member(member, Cause::OtherList),
@@ -122,7 +139,12 @@ pub fn restore_code(backup_url: &str, last_timeline: u64) -> String {
     format!("{RESTORE}{last_timeline}-{:04x}", initial::member_id(&[], backup_url, None) >> 48)
 }
 
-/// Returns a member that keeps the empty member `own` from offering a restore, because it may have data.
+/// Returns the code that approves a salvage with this `preview`, after this many `earlier` rescues of the directory.
+pub fn salvage_code(preview: &str, earlier: usize) -> String {
+    format!("{SALVAGE}{:08x}", initial::member_id(&[earlier.to_string()], preview, None) >> 32)
+}
+
+/// Returns a member that keeps `own` from offering a restore or a salvage, because it may have data.
 pub fn not_empty<'a>(own: &str, list: &'a List, answers: &Answers) -> Option<&'a Listed> {
     list.entries().iter().find(|listed| listed.name != own && !answers.is_empty(listed, list))
 }

@@ -5,6 +5,7 @@
 //! | a dispute, a voter without the flag, or no majority of the voters with its own list | nothing |
 //! | a listed learner that has caught up | promotes it |
 //! | a member that has answered "empty" for [`HOLD_MS`], and has no connection | removes it, so that it is added anew |
+//! | a member that has asked to be replaced for [`HOLD_MS`], while sound voters are a quorum | the same |
 //! | a member that the list of all who stay has omitted for [`HOLD_MS`] | removes it, once all who stay are voters |
 //! | an entry without a member, which answers "empty" | adds a learner |
 //! | anything else, and silence above all | nothing |
@@ -17,7 +18,7 @@ use store::Member;
 
 use crate::{Answer, Cause, Data, List, Listed, View, Wait, checks};
 
-/// Time for which the reason of a removal must last. Stale DNS answers and late volumes end within it.
+/// Time for which the reason of a removal must last. Stale DNS answers end within it.
 pub const HOLD_MS: u64 = 30_000;
 /// A member is replaced this often within [`RATION_HOLDS`]. Each time costs the leader a copy of its database.
 const REPLACEMENTS_MAX: usize = 3;
@@ -46,6 +47,8 @@ pub enum Step {
 pub enum Removal {
     /// It has lost its data.
     Empty,
+    /// It cannot use its data.
+    Unusable,
     /// The list omits it.
     Omitted,
 }
@@ -88,7 +91,7 @@ impl Reconciler {
         steps.extend(view.newcomers().map(|listed| for_newcomer(view, listed)));
         let step = steps.into_iter().min_by_key(rank).unwrap_or(Step::Rest);
 
-        if let Step::Remove(id, Removal::Empty) = step {
+        if let Step::Remove(id, Removal::Empty | Removal::Unusable) = step {
             let old = view.members.iter().find(|member| member.id == id);
             self.replaced.extend(old.map(|old| (id, (old.peer_urls.clone(), now_ms))));
         }
@@ -117,7 +120,9 @@ impl Reconciler {
         let step = if view.entry_of(member).is_none() {
             dismiss(view, member, has_held(Removal::Omitted))
         } else if has_held(Removal::Empty) {
-            self.replace(view, member)
+            self.replace(view, member, Removal::Empty)
+        } else if has_held(Removal::Unusable) {
+            self.replace(view, member, Removal::Unusable)
         } else if !view.agrees(member) {
             Err(view.explain_member(member))
         } else if member.is_learner {
@@ -128,7 +133,7 @@ impl Reconciler {
         step.unwrap_or_else(|cause| Step::Wait(Wait::for_member(member, cause)))
     }
 
-    fn replace(&self, view: &View, member: &Member) -> Result<Step, Cause> {
+    fn replace(&self, view: &View, member: &Member, removal: Removal) -> Result<Step, Cause> {
         let earlier =
             self.replaced.iter().filter(|(id, (urls, _))| **id != member.id && *urls == member.peer_urls);
         if earlier.count() >= REPLACEMENTS_MAX {
@@ -137,7 +142,7 @@ impl Reconciler {
         if !member.is_learner && !view.has_room_for_learner() {
             return Err(Cause::NoRoom);
         }
-        remove(view, member, Removal::Empty)
+        remove(view, member, removal)
     }
 }
 
@@ -172,6 +177,10 @@ fn obstacle(view: &View) -> Option<Wait> {
 }
 
 fn reason_to_remove(view: &View, member: &Member) -> Option<Removal> {
+    if view.asks_for_replacement(member) {
+        let sound = view.voters().filter(|voter| view.is_healthy(voter) && view.has_data(voter, Data::Sound));
+        return checks::is_majority(sound.count(), view.voters().count()).then_some(Removal::Unusable);
+    }
     if view.entry_of(member).is_some() {
         return view.is_empty(member).then_some(Removal::Empty);
     }

@@ -7,11 +7,11 @@ use store::Member;
 
 use super::*;
 
-fn urls(id: u64) -> Vec<String> {
+pub(crate) fn urls(id: u64) -> Vec<String> {
     vec![format!("http://m{id}:2380")]
 }
 
-fn list(ids: &[u64]) -> List {
+pub(crate) fn list(ids: &[u64]) -> List {
     List::parse(Vec::from_iter(ids.iter().map(|id| format!("m{id}={}", urls(*id)[0]))).join("\n").into())
         .unwrap()
 }
@@ -23,7 +23,12 @@ fn view(voters: &[u64], listed: &[u64]) -> View {
         let state = if voters.contains(&id) { State::Runs(running) } else { State::Empty };
         (
             urls(id),
-            Answer::Report(Report { name: format!("m{id}"), list: Some(list(listed).to_string()), state }),
+            Answer::Report(Report {
+                name: format!("m{id}"),
+                list: Some(list(listed).to_string()),
+                state,
+                bootstrap: None,
+            }),
         )
     };
     let member = |&id: &u64| Member { id, name: format!("m{id}"), peer_urls: urls(id), ..Member::default() };
@@ -70,6 +75,10 @@ impl View {
         self.with(id, |report| report.state = State::Empty)
     }
 
+    fn unusable(self, id: u64, replace: Option<u64>) -> View {
+        self.wiped(id).with(id, |report| report.state = State::Unusable { reason: String::new(), replace })
+    }
+
     fn learner(mut self, id: u64) -> View {
         self.members.iter_mut().for_each(|member| member.is_learner |= member.id == id);
         self
@@ -102,6 +111,13 @@ fn table_acts_only_on_evidence() {
         (three().learner(3), Ok((0, Step::Promote(3)))),
         (three().learner(3).with_running(3, |running| running.applied = 1), Err(Cause::CatchingUp)),
         (three().wiped(3), Ok((30, Step::Remove(3, Removal::Empty)))),
+        (three().unusable(3, Some(3)), Ok((30, Step::Remove(3, Removal::Unusable)))),
+        (three().unusable(3, Some(4)), Err(Cause::Replaceable)),
+        (three().unusable(3, None), Err(Cause::Unusable(String::new()))),
+        (
+            three().unusable(3, Some(3)).with_running(2, |running| running.data = Data::Damaged),
+            Err(Cause::Replaceable),
+        ),
         (three().silent(3), silent()),
         (three().with(3, |report| report.state = State::Empty), Err(Cause::Empty)),
         (three().wiped(3).with(3, |report| report.name = "m2".into()), Err(Cause::Stranger)),
@@ -185,6 +201,9 @@ fn recovery_is_offered_to_the_best_survivor_and_for_one_incident() {
     assert_eq!(cause(lost(9)), Some(Cause::BetterSurvivor));
     assert_eq!(cause(lost(11).silent(2)), Some(Cause::Silent(String::new())));
     assert_eq!(cause(lost(11).silent(3)), Some(Cause::NeededForQuorum));
+    for id in [2, 3] {
+        assert_eq!(cause(lost(11).unusable(id, None)), Some(Cause::Unusable(String::new())));
+    }
     let unfit = [
         lost(9).with_running(1, |running| running.removed = vec![2]),
         lost(9).with_running(2, |running| running.data = Data::Damaged),
@@ -223,17 +242,6 @@ fn only_the_first_of_empty_members_restores() {
 }
 
 #[test]
-fn removed_member_needs_the_word_of_its_own_cluster() {
-    let view = view(&[1, 2], &[1, 2, 3]).with_running(1, |running| running.removed = vec![3]);
-    let may_rejoin = |cluster, id, list: List| rejoin::check("m3", cluster, id, &list, &view.answers).is_ok();
-    assert!(may_rejoin(9, 3, list(&[1, 2, 3])));
-    assert!(!may_rejoin(8, 3, list(&[1, 2, 3])));
-    assert!(!may_rejoin(9, 4, list(&[1, 2, 3])));
-    assert!(!may_rejoin(9, 3, list(&[1, 2])));
-    assert!(!may_rejoin(9, 3, list(&[1, 3])));
-}
-
-#[test]
 fn crash_leaves_all_files_in_place_or_all_aside() {
     let (data_dir, wal_dir) = (Path::new("/d"), Path::new("/w"));
     let old = ["/d/member/snap/db", "/w/0.wal", "/w/1.wal"];
@@ -252,10 +260,4 @@ fn crash_leaves_all_files_in_place_or_all_aside() {
         let found = [old, kept].map(|paths| paths.iter().filter(|path| disk.exists(Path::new(path))).count());
         assert!(found == [0, 3] || found == [3, 0] && !is_done, "operation {op}, seed {seed}: {found:?}");
     }
-}
-
-#[test]
-fn removed_member_returns_while_the_leader_is_not_listed() {
-    let view = view(&[1, 2], &[2, 3]).silent(1).with_running(2, |running| running.removed = vec![3]);
-    assert_eq!(rejoin::check("m3", 9, 3, &view.list, &view.answers), Ok(()));
 }

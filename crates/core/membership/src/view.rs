@@ -76,12 +76,8 @@ impl View {
 
     /// Returns the state of `member`, if it has answered itself, and runs on its data.
     pub(crate) fn running(&self, member: &Member) -> Option<&Running> {
-        match &self.answers.report(&member.peer_urls)?.state {
-            State::Runs(running) if (running.cluster, running.id) == (self.cluster, member.id) => {
-                Some(running)
-            }
-            State::Runs(_) | State::Empty | State::Incomplete => None,
-        }
+        let running = self.answers.report(&member.peer_urls)?.running()?;
+        ((running.cluster, running.id) == (self.cluster, member.id)).then_some(running)
     }
 
     pub(crate) fn has_data(&self, member: &Member, data: Data) -> bool {
@@ -103,6 +99,15 @@ impl View {
     pub(crate) fn is_empty(&self, member: &Member) -> bool {
         !self.is_connected(member)
             && self.entry_of(member).is_some_and(|listed| self.answers.is_empty(listed, &self.list))
+    }
+
+    /// Returns whether `member` cannot use its data and asks to be replaced, and no other process speaks Raft for it.
+    pub(crate) fn asks_for_replacement(&self, member: &Member) -> bool {
+        let report = self.entry_of(member).and_then(|listed| self.answers.agreeing(listed, &self.list));
+        let asks = report.is_some_and(
+            |report| matches!(report.state, State::Unusable { replace, .. } if replace == Some(member.id)),
+        );
+        asks && !self.is_connected(member)
     }
 
     pub(crate) fn voter(&self, member: &Member) -> Voter {
@@ -130,11 +135,13 @@ impl View {
             Some(Answer::Silent(reason)) => return Cause::Silent(reason.clone()),
             None => return Cause::Silent("it was not asked".into()),
         };
-        match report.state {
+        match &report.state {
             _ if report.name != name => Cause::Stranger,
             State::Runs(_) => Cause::OtherData,
             State::Incomplete => Cause::Incomplete,
-            State::Empty if report.list != Some(self.list.to_string()) => Cause::OtherList,
+            State::Unusable { reason, replace: None } => Cause::Unusable(reason.clone()),
+            _ if report.list != Some(self.list.to_string()) => Cause::OtherList,
+            State::Unusable { .. } => Cause::Replaceable,
             State::Empty => Cause::Empty,
         }
     }

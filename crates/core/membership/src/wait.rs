@@ -20,6 +20,8 @@ pub enum Cause {
     OtherList,
     OtherUrls,
     Incomplete,
+    Unusable(String),
+    Replaceable,
     Disputed,
     Damaged,
     Disconnected,
@@ -59,6 +61,12 @@ impl Cause {
             }
             Cause::Incomplete => {
                 "has a database, but no log; mount its volume, or move its data directory away"
+            }
+            Cause::Unusable(_) => {
+                "cannot use its data; see its log. To give up that data, start it with an empty data directory"
+            }
+            Cause::Replaceable => {
+                "cannot use its data, and is replaced after 30 s if the intact voters are a quorum"
             }
             Cause::Disputed => "has disputed data; 'etcdctl diagnostic' says how to settle that",
             Cause::Damaged => "has a damaged database; restart it with --auto-repair",
@@ -134,6 +142,7 @@ impl fmt::Display for Wait {
             Cause::BadFile(detail)
             | Cause::BadApproval(detail)
             | Cause::FailedRecovery(detail)
+            | Cause::Unusable(detail)
             | Cause::Silent(detail) => {
                 write!(f, " ({detail})")
             }

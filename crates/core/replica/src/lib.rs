@@ -65,13 +65,13 @@ pub use data::reading::{Doubt, Findings, Reading};
 pub use data::received::{
     InstallOutput, Installation, ReceivedDatabase, SnapshotError, UNUSABLE_DATABASE, check_snapshot,
 };
+pub use data::replay;
 pub use data::standing::{Condition, Origin, Past, Standing};
 pub use data::start::{
     CheckedCopy, DataDir, DataDirError, FirstStart, Ids, Judged, Repair, RestartOptions, StartEnv,
     StartEvent, StartedMember,
 };
 pub use data::verdict::{Action, Finding, Purpose, Rival};
-pub use data::{founding, replay};
 pub use event_queue::EventQueue;
 pub use expiry::LeasedKeys;
 pub use files::{FileJob, FileOutput, FileStep, ReadEntries, Retention, SnapshotFiles};

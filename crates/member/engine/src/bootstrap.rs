@@ -5,14 +5,15 @@ pub mod discovery;
 mod dns;
 mod emulation;
 mod env;
-mod founding;
 pub mod join;
-mod listed;
+mod objection;
 mod old_peers;
 pub mod registry;
+mod rescue;
 #[cfg(test)]
 mod restarts;
-mod waiting;
+pub mod unusable;
+pub mod wait;
 
 use std::io;
 use std::path::Path;
@@ -28,7 +29,8 @@ use thiserror::Error;
 use wal::Wal;
 
 pub use self::env::{Env, StartDurations};
-pub use self::founding::{BackupContent, BackupProbe};
+pub use self::objection::{BackupContent, BackupProbe};
+use self::wait::{Obstacle, Outcome, Wait};
 pub use crate::end::StartError;
 use crate::peer::client::Dialer;
 use crate::peer::rpc_client::Cluster;
@@ -104,10 +106,8 @@ pub struct Files {
 /// Describes the files of a member.
 pub fn data_dir(disk: &Arc<dyn Disk>, config: &Settings) -> DataDir {
     let backup = &config.backup;
-    let mut flags = Vec::new();
+    let mut flags = crate::members_file::backup_flags(config);
     if !backup.url.is_empty() {
-        flags.push(format!("--backup-url={}", backup.url));
-        flags.push(format!("--backup-interval={}", golang::duration(backup.interval)));
         flags.extend((!backup.key_file.is_empty()).then(|| format!("--key-file={}", backup.key_file)));
         flags.extend(backup.cloud_metadata.then(|| "--cloud-metadata".into()));
     }
@@ -152,41 +152,32 @@ impl Files {
         config: &Arc<Settings>,
         dialer: &Dialer,
         listeners: &[crate::listeners::BoundListener],
-        limits: grpc::connections::Limits,
         backup: &BackupProbe,
-        probes: &crate::probes::Probes,
+        standby: &crate::standby::Standby,
     ) -> Result<RestoredMember, StartError> {
         if discovery::uses_registry(config) {
             return Err("--auto-bootstrap needs a list of members, and cannot use a discovery service; remove one of the two".into());
         }
-        let files_appear = async {
-            while !self.exist() {
-                tokio::time::sleep(std::time::Duration::from_millis(200)).await;
-            }
+        // Files that this member may not read must not pass for an empty directory.
+        if config.db_path().try_exists().is_err()
+            || self.disk.list(&config.wal_path()).is_err_and(|error| error.kind() != io::ErrorKind::NotFound)
+        {
+            prepare_dirs(&self.disk, config)?;
+        }
+        let wait = Wait {
+            config,
+            obstacle: Obstacle::NoLog(backup),
+            dialer,
+            standby,
+            peer_listeners: listeners,
+            have_files_changed: &|| self.exist(),
         };
-        let decided = async {
-            if config.members_file.is_empty() {
-                return founding::wait(config, None, dialer, listeners, limits, backup, probes).await;
-            }
-            let mut count_max = 0;
-            loop {
-                let list = listed::wait_listed(config, probes).await;
-                count_max = count_max.max(list.entries().len());
-                let config = listed::settings(config, &list, count_max);
-                tokio::select! {
-                    plan = founding::wait(&config, Some(&list), dialer, listeners, limits, backup, probes) => return plan,
-                    () = listed::wait_changed(&config, &list) => {}
-                }
-            }
-        };
-        let plan = tokio::select! {
-            plan = decided => Some(plan?),
-            () = files_appear => None,
-        };
-        probes.set_reason(crate::probes::OPENING);
-        // A volume may have been mounted, or a backup restored.
-        let Some((start, remotes)) = plan.filter(|_| !self.exist()) else {
-            return Ok(self.restart(config, dialer).await?);
+        let outcome = wait.run().await?;
+        standby.set_reason(crate::standby::OPENING);
+        let (start, remotes) = match outcome {
+            Outcome::FirstStart(start, remotes) if !self.exist() => (start, remotes),
+            // A volume was mounted, or a backup restored.
+            Outcome::FirstStart(..) | Outcome::Restart => return Ok(self.restart(config, dialer).await?),
         };
         prepare_dirs(&self.disk, config)?;
         Ok(emulation::follow_peers(self.create_as(config, start, remotes)?, config, dialer).await?)
@@ -369,6 +360,11 @@ pub fn database(disk: &Arc<dyn Disk>, config: &Config) -> Database {
         ..backend::Options::default()
     };
     Database::new(disk.clone(), config.snap_path(), options).of_member(&config.name)
+}
+
+fn open_read_only(config: &Config) -> Result<backend::Backend, backend::Error> {
+    let options = backend::Options { read_only: true, map_min_bytes: 0, ..backend::Options::default() };
+    backend::Backend::open(Arc::new(disk::OsDisk), &config.db_path(), options)
 }
 
 /// Returns the members of a new cluster, and the id of this member. Fails unless this member is among them with the

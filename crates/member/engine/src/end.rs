@@ -2,7 +2,8 @@
 
 use std::sync::{Arc, OnceLock};
 
-use replica::{Cause, Classify, Database};
+use membership::start::Fault;
+use replica::{Cause, Classify, Database, Finding};
 use thiserror::Error;
 use tokio::sync::Notify;
 
@@ -39,6 +40,8 @@ pub struct Fatal {
     /// The cause.
     pub error: String,
     pub(crate) cause: Cause,
+    /// How the cluster contradicts the files, if that is the cause.
+    contradiction: Option<Finding>,
 }
 
 impl Fatal {
@@ -49,13 +52,34 @@ impl Fatal {
 
     #[doc(hidden)]
     pub fn new(what: &'static str, error: impl std::fmt::Display, cause: Cause) -> Fatal {
-        Fatal { what, error: error.to_string(), cause }
+        Fatal { what, error: error.to_string(), cause, contradiction: None }
+    }
+
+    /// Returns what is wrong with the files, unless the cause lies outside of them.
+    #[doc(hidden)]
+    pub fn fault(&self) -> Option<Fault> {
+        match self.contradiction {
+            Some(Finding::LeaderExpectsEntries) => Some(Fault::Outdated),
+            // Each start asks the other cluster again.
+            Some(Finding::SecondCluster) => Some(Fault::Unclear),
+            Some(_) => Some(Fault::Conflict),
+            None => fault_of(self.cause),
+        }
     }
 
     /// Returns whether the cause is a damaged page or record of the database, and not a failed write.
     #[must_use]
     pub fn is_damaged_database(&self) -> bool {
         self.cause == Cause::DamagedDatabase
+    }
+}
+
+/// Returns the fault of the files that have caused an error.
+pub fn fault_of(cause: Cause) -> Option<Fault> {
+    match cause {
+        Cause::DamagedDatabase => Some(Fault::DamagedDatabase),
+        Cause::DamagedLog => Some(Fault::DamagedLog),
+        Cause::UnsupportedVersion | Cause::Disk | Cause::Other => None,
     }
 }
 
@@ -98,12 +122,13 @@ impl Failure {
     }
 
     /// Ends the member because the cluster contradicts its files.
-    pub fn contradict(&self, finding: replica::Finding) {
-        self.set_fatal(Fatal::new(
+    pub fn contradict(&self, finding: Finding) {
+        let fatal = Fatal::new(
             "the cluster contradicts the data directory of this member",
             finding.explain(self.0.database.as_ref().map_or("NAME", replica::Database::member_name)),
             Cause::DamagedLog,
-        ));
+        );
+        self.set_fatal(Fatal { contradiction: Some(finding), ..fatal });
     }
 
     /// Stores a fact about the log, or ends the member. Blocks.

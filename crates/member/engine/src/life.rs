@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use disk::{Disk, PinnedDisk};
 use golang::hex;
-use grpc::connections::Limits;
 use grpc::security::Security;
 use grpc::server::{Server, Service};
 use logging as log;
@@ -20,15 +19,10 @@ use crate::host::Host;
 use crate::lifecycle_log::{self, StartTimes};
 use crate::listeners::{self, BoundListener, Listeners};
 use crate::peer::client::Dialer;
-use crate::probes::Probes;
-use crate::resources::{self, Budgets, ConnectionLimits};
+use crate::resources;
+use crate::standby::Standby;
 use crate::stats::Stats;
 use crate::{task, waiters};
-
-/// Time within which a client must send its first bytes, from which the protocol is detected. Etcd has no limit.
-const CLIENT_PROTOCOL_TIMEOUT: Duration = Duration::from_secs(30);
-/// Time within which an HTTP/1.1 client must send its next request, as in etcd.
-const CLIENT_HEAD_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Time within which the other members call one that has started.
 const CONNECT_TIME: Duration = Duration::from_millis(300);
@@ -48,7 +42,7 @@ pub struct Life {
     stop: watch::Sender<bool>,
     /// Stops `client_server`, which a removed member does first.
     stop_clients: watch::Sender<bool>,
-    probes: Probes,
+    standby: Standby,
     client_server: Server,
     peer_server: Server,
     /// Listeners that are bound but not served yet.
@@ -81,9 +75,9 @@ impl Life {
         on_bound: impl FnOnce(),
     ) -> Result<Life, StartError> {
         store::report_stalls_to(|reason| log::error!("cannot apply an entry; retrying", "error" = reason));
-        let (client_limits, peer_limits) = limits(&config, resources::connection_limits()?);
+        let (client_limits, peer_limits) = listeners::limits(&config, resources::connection_limits()?);
         let listeners = Listeners::bind(&config)?;
-        let probes = Probes::start(&listeners, client_limits)?;
+        let standby = Standby::start(&listeners, client_limits)?;
         if config.enable_pprof {
             log::info!("pprof is enabled", "path" = "/debug/pprof");
         }
@@ -108,14 +102,7 @@ impl Life {
             true => files.restart(&config, &dialer).await.map_err(StartError::from),
             false if config.auto_bootstrap => {
                 files
-                    .auto_start(
-                        &config,
-                        &dialer,
-                        &listeners.peers,
-                        peer_limits,
-                        &hooks.backup_has_history,
-                        &probes,
-                    )
+                    .auto_start(&config, &dialer, &listeners.peers, &hooks.backup_has_history, &standby)
                     .await
             }
             false => files.first_start(&config, &dialer).await.map_err(StartError::from),
@@ -174,7 +161,7 @@ impl Life {
             engine,
             stop,
             stop_clients,
-            probes,
+            standby,
             client_server,
             peer_server,
             listeners,
@@ -255,11 +242,11 @@ impl Life {
             return Ok(());
         };
         let engine = &self.engine;
-        self.probes.set_reason("this member is comparing its data with the other members");
+        self.standby.set_reason("this member is comparing its data with the other members");
         for feature in &self.features {
             feature.check().await?;
         }
-        self.probes
+        self.standby
             .set_reason("this member waits for a quorum, or catches up with it; start the other members");
         // The metrics ports would report readiness as soon as there is a leader.
         let awaits_root = task::root_user::is_pending(engine);
@@ -274,7 +261,7 @@ impl Life {
         self.failure.spawn_task(task::purge(engine.clone(), self.threads.snap.clone()));
         self.failure.spawn_task(task::flags::run(engine.clone()));
         if awaits_root {
-            self.probes.set_reason(
+            self.standby.set_reason(
                 "this member waits for a quorum that enables authentication; start the other members, or read the leader's log",
             );
             task::root_user::run(engine).await;
@@ -374,7 +361,7 @@ impl Life {
     fn serve_metrics(&self, services: &Services, metrics: Vec<BoundListener>) {
         for BoundListener { listener, security } in metrics {
             log::info!("serving metrics", "address" = listener.address());
-            self.probes.hand_over(
+            self.standby.hand_over(
                 listener,
                 &self.client_server,
                 Service { security, ..services.metrics.clone() },
@@ -401,7 +388,7 @@ impl Life {
             if !matches!(security, Security::Plain) {
                 log::info!("serving client traffic securely", "traffic" = traffic, "address" = address);
             }
-            self.probes.hand_over(listener, &self.client_server, Service { security, ..service });
+            self.standby.hand_over(listener, &self.client_server, Service { security, ..service });
         }
     }
 
@@ -444,30 +431,6 @@ impl Life {
     }
 }
 
-/// Answers probes on the metrics ports of a stopped member, until it is dropped. Clients and peers find closed ports.
-pub struct Standby {
-    probes: Probes,
-    _listeners: Listeners,
-}
-
-impl Standby {
-    /// Reports the member as alive, and as not ready for `reason`. Must be called inside a runtime.
-    pub fn start(mut config: Settings, reason: &str) -> Result<Standby, StartError> {
-        resources::resolve(&mut config);
-        listeners::generate_certificates(&mut config)?;
-        let (client_limits, _) = limits(&config, resources::connection_limits()?);
-        let listeners = Listeners::bind_metrics(&config)?;
-        let probes = Probes::start(&listeners, client_limits)?;
-        probes.set_reason(reason);
-        Ok(Standby { probes, _listeners: listeners })
-    }
-
-    /// Sets why the member is not ready.
-    pub fn set_reason(&self, reason: &str) {
-        self.probes.set_reason(reason);
-    }
-}
-
 fn pin_directories(disk: &PinnedDisk, config: &Config) {
     for dir in [config.data_dir.clone().into(), config.snap_path(), config.wal_path()] {
         disk.pin(&dir);
@@ -482,27 +445,4 @@ async fn pause_after_removal(engine: &Engine) {
         let _ = tokio::time::timeout(REMOVED_PAUSE, engine.with_store(|_| ())).await;
     }
     tokio::time::sleep(if is_follower { REMOVED_FOLLOWER_PAUSE } else { REMOVED_PAUSE }).await;
-}
-
-/// Returns the limits for the connections of clients, and for those of peers.
-fn limits(config: &Config, connections: ConnectionLimits) -> (Limits, Limits) {
-    let budgets = Budgets::new(config);
-    let clients = Limits {
-        connections_max: connections.clients,
-        memory_max_bytes: budgets.client_connections,
-        protocol_timeout: CLIENT_PROTOCOL_TIMEOUT,
-        header_read_timeout: CLIENT_HEAD_TIMEOUT,
-        streams_max: Some(config.max_concurrent_streams).filter(|n| *n != u32::MAX),
-        keepalive_interval: config.grpc_keepalive_interval,
-        keepalive_timeout: config.grpc_keepalive_timeout,
-        ping_interval_min: config.grpc_keepalive_min_time,
-    };
-    let peers = Limits {
-        connections_max: connections.peers,
-        memory_max_bytes: budgets.peer_connections,
-        protocol_timeout: config.raft_read_timeout,
-        header_read_timeout: 2 * config.raft_read_timeout,
-        ..clients
-    };
-    (clients, peers)
 }

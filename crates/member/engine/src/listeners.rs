@@ -2,9 +2,10 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use golang::{Scheme, Url};
+use grpc::connections::Limits;
 use grpc::listener::Listener;
 use grpc::security::{Security, log_revocation};
 use logging as log;
@@ -13,6 +14,12 @@ use thiserror::Error;
 use tls::{Acceptor, Role};
 
 use crate::end::StartError;
+use crate::resources::{Budgets, ConnectionLimits};
+
+/// Time within which a client must send its first bytes, from which the protocol is detected. Etcd has no limit.
+const CLIENT_PROTOCOL_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time within which an HTTP/1.1 client must send its next request, as in etcd.
+const CLIENT_HEAD_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A listening socket and its TLS settings.
 pub struct BoundListener {
@@ -94,6 +101,29 @@ impl Listeners {
     }
 }
 
+/// Returns the limits for the connections of clients, and for those of peers.
+pub(crate) fn limits(config: &Config, connections: ConnectionLimits) -> (Limits, Limits) {
+    let budgets = Budgets::new(config);
+    let clients = Limits {
+        connections_max: connections.clients,
+        memory_max_bytes: budgets.client_connections,
+        protocol_timeout: CLIENT_PROTOCOL_TIMEOUT,
+        header_read_timeout: CLIENT_HEAD_TIMEOUT,
+        streams_max: Some(config.max_concurrent_streams).filter(|n| *n != u32::MAX),
+        keepalive_interval: config.grpc_keepalive_interval,
+        keepalive_timeout: config.grpc_keepalive_timeout,
+        ping_interval_min: config.grpc_keepalive_min_time,
+    };
+    let peers = Limits {
+        connections_max: connections.peers,
+        memory_max_bytes: budgets.peer_connections,
+        protocol_timeout: config.raft_read_timeout,
+        header_read_timeout: 2 * config.raft_read_timeout,
+        ..clients
+    };
+    (clients, peers)
+}
+
 fn acceptor(config: &Config, role: Role) -> Result<Arc<Acceptor>, ClientTlsError> {
     let acceptor = Acceptor::new(&config.client_tls, &config.tls_protocols(), role);
     let acceptor = acceptor.inspect_err(|error| {
@@ -108,7 +138,7 @@ fn acceptor(config: &Config, role: Role) -> Result<Arc<Acceptor>, ClientTlsError
     Ok(Arc::new(acceptor))
 }
 
-fn bind_peers(config: &Config) -> Result<Vec<BoundListener>, StartError> {
+pub(crate) fn bind_peers(config: &Config) -> Result<Vec<BoundListener>, StartError> {
     let files = &config.peer_tls;
     if !files.is_empty() {
         log::info!(

@@ -1,28 +1,20 @@
-//! The I/O for the decisions of [`membership`]: its two files, the reports of other members, and `etcdutl`.
+//! The I/O for the decisions of [`membership`]: its two files, and `etcdutl`.
 
 use std::io::{self, Read as _};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-use futures_util::future::join_all;
-use grpc::response_body::Body;
-use http::{Request, Response, StatusCode};
 use logging as log;
+use membership::List;
 use membership::rescue::Approval;
-use membership::{Answer, Answers, List, Report};
 use settings::Settings;
 
-use crate::peer::client::Dialer;
-
-/// The path of a [`Report`] on the peer ports.
-pub const REPORT_PATH: &str = "/balsa/members/1/report";
 /// Interval at which the files are read, and the others are asked while something is amiss.
 pub const INTERVAL: Duration = Duration::from_secs(1);
 /// Pause before a rescue that has failed is tried again.
-const RESCUE_PAUSE: Duration = Duration::from_secs(60);
+pub(crate) const RESCUE_PAUSE: Duration = Duration::from_secs(60);
 const FILE_BYTES_MAX: u64 = 1 << 20;
-const TIMEOUT: Duration = Duration::from_secs(2);
 
 async fn read_file(path: String) -> io::Result<Vec<u8>> {
     let read = move || {
@@ -58,52 +50,6 @@ pub async fn read_approval(config: &Settings) -> Result<Approval, String> {
     approval.map_err(|error| format!("{}: {error}", config.rescue_file))
 }
 
-/// Returns the response for [`REPORT_PATH`].
-pub fn respond(report: &Report) -> Response<Body> {
-    // Structs of strings and numbers can always be serialized.
-    grpc::page::typed_response(
-        StatusCode::OK,
-        "application/json",
-        serde_json::to_vec(report).unwrap_or_default(),
-    )
-}
-
-/// Asks for the report at each of `addresses`.
-pub async fn ask(dialer: &Dialer, addresses: Vec<Vec<String>>) -> Answers {
-    let answers = join_all(addresses.iter().map(|urls| ask_member(dialer, urls))).await;
-    Answers(addresses.into_iter().zip(answers).collect())
-}
-
-/// Asks all of `list` but the member `own`.
-pub async fn ask_others(dialer: &Dialer, list: &List, own: &str) -> Answers {
-    let others = list.entries().iter().filter(|listed| listed.name != own);
-    ask(dialer, others.map(|listed| listed.peer_urls.clone()).collect()).await
-}
-
-/// Returns a request whose connection is not kept. After a stale DNS answer, it would lead to the wrong member for ever.
-pub(crate) fn question(path: &'static str) -> Request<Bytes> {
-    let mut request = Request::new(Bytes::new());
-    *request.uri_mut() = http::Uri::from_static(path);
-    request.headers_mut().insert(http::header::CONNECTION, http::HeaderValue::from_static("close"));
-    request
-}
-
-async fn ask_member(dialer: &Dialer, urls: &[String]) -> Answer {
-    let mut problem = String::from("it has no peer URL");
-    for url in urls {
-        problem = match dialer.request(url, question(REPORT_PATH), 2 * FILE_BYTES_MAX as usize, TIMEOUT).await
-        {
-            Ok(response) if response.status() == StatusCode::OK => {
-                return serde_json::from_slice(response.body()).map_or(Answer::Unsupported, Answer::Report);
-            }
-            Ok(response) if response.status() == StatusCode::NOT_FOUND => return Answer::Unsupported,
-            Ok(response) => format!("{url} responds with {}", response.status()),
-            Err(error) => error.to_string(),
-        };
-    }
-    Answer::Silent(problem)
-}
-
 /// Remembers the last rescue if it has failed, with its time and its error.
 #[derive(Default)]
 pub struct Attempts(Option<(Approval, Instant, String)>);
@@ -124,39 +70,61 @@ impl Attempts {
     }
 }
 
-/// Runs `etcdutl` for the stopped member, so that an ordered rescue has the guards of one by hand. Adds the flags that
-/// all its commands need.
-pub async fn run_etcdutl(
-    config: &Settings,
-    mut args: Vec<String>,
-    approval: &Approval,
-) -> Result<(), String> {
-    let backup = &config.backup;
-    args.extend((!config.wal_dir.is_empty()).then(|| format!("--wal-dir={}", config.wal_dir)));
-    args.extend((!backup.key_file.is_empty()).then(|| format!("--key-file={}", backup.key_file)));
-    args.extend(backup.cloud_metadata.then(|| "--cloud-metadata".into()));
-    args.extend(approval.flags.iter().cloned());
+/// Returns the flag `name` of `etcdutl` with the `--wal-dir` of the member, if it has one.
+pub fn wal_flag(config: &Settings, name: &str) -> Option<String> {
+    (!config.wal_dir.is_empty()).then(|| format!("--{name}={}", config.wal_dir))
+}
 
-    let beside = std::env::current_exe().ok().map(|own| own.with_file_name("etcdutl"));
-    let program = beside.filter(|path| path.exists()).unwrap_or("etcdutl".into());
+/// Returns the flags with which `recover` and `salvage` find the backup.
+pub fn backup_flags(config: &Settings) -> Vec<String> {
+    let backup = &config.backup;
+    if backup.url.is_empty() {
+        return Vec::new();
+    }
+    vec![
+        format!("--backup-url={}", backup.url),
+        format!("--backup-interval={}", golang::duration(backup.interval)),
+    ]
+}
+
+/// Runs an approved rescue of the stopped member with `etcdutl`, so that it has the guards of one by hand.
+pub async fn run_rescue(config: &Settings, mut args: Vec<String>, approval: &Approval) -> Result<(), String> {
+    args.extend(approval.flags.iter().cloned());
     log::warning!(
         "running etcdutl, as the rescue file orders; this takes as long as a copy of the data",
         "code" = &approval.code
     );
-    let run = move || Command::new(program).args(args).stdin(Stdio::null()).output();
-    let output = tls::blocking::run(run).await.ok_or("no thread is available")?;
-    let output = output.map_err(|error| format!("cannot run etcdutl: {error}; install it beside etcd"))?;
-
-    let [stdout, stderr] =
-        [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).trim().to_owned());
-    if !output.status.success() {
-        log::error!("the rescue has failed, and is tried again in a minute", "error" = &stderr);
-        return Err(format!("etcdutl has failed ({}): {stderr}", output.status));
-    }
+    let [stdout, stderr] = run_etcdutl(config, args, std::env::temp_dir()).await.inspect_err(|error| {
+        log::error!("the rescue has failed, and is tried again in a minute", "error" = error)
+    })?;
     log::warning!(
         "the rescue is done, and the other members join by themselves",
         "output" = stdout,
         "notes" = stderr
     );
     Ok(())
+}
+
+/// Runs `etcdutl` with access to the backup. Returns its standard output and its standard error.
+pub(crate) async fn run_etcdutl(
+    config: &Settings,
+    mut args: Vec<String>,
+    temp_dir: PathBuf,
+) -> Result<[String; 2], String> {
+    let backup = &config.backup;
+    args.extend((!backup.key_file.is_empty()).then(|| format!("--key-file={}", backup.key_file)));
+    args.extend(backup.cloud_metadata.then(|| "--cloud-metadata".into()));
+
+    let beside = std::env::current_exe().ok().map(|own| own.with_file_name("etcdutl"));
+    let program = beside.filter(|path| path.exists()).unwrap_or("etcdutl".into());
+    let run = move || Command::new(program).args(args).env("TMPDIR", temp_dir).stdin(Stdio::null()).output();
+    let output = tls::blocking::run(run).await.ok_or("no thread is available")?;
+    let output = output.map_err(|error| format!("cannot run etcdutl: {error}; install it beside etcd"))?;
+
+    let [stdout, stderr] =
+        [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).trim().to_owned());
+    if !output.status.success() {
+        return Err(format!("etcdutl has failed ({}): {stderr}", output.status));
+    }
+    Ok([stdout, stderr])
 }

@@ -11,7 +11,7 @@ use engine::bootstrap::StartError;
 use engine::end::{End, Fatal};
 use engine::{Host, Life};
 use parking_lot::Mutex;
-use replica::{Cause, Ids};
+use replica::Cause;
 use settings::Settings;
 use tokio::sync::{Notify, oneshot, watch};
 use upkeep::{Repairer, Supervisor};
@@ -135,7 +135,7 @@ fn live(
 ) {
     let (mut opened, flush_audit_log) = (Some(opened), Arc::new(Mutex::new(None)));
     let (mut repairer, must_stop) = (Repairer::new(&config), Cell::new(false));
-    let supervisor = Supervisor::default();
+    let mut supervisor = Supervisor::default();
     // The receivers are also gone if the caller has dropped the future of the start.
     let stop_requested = async || {
         tokio::select! {
@@ -149,7 +149,7 @@ fn live(
         let ended = with_runtime(|runtime| {
             let (mut life, member) = runtime.block_on(async {
                 tokio::select! {
-                    started = start_or_repair(&config, &host, &mut repairer, &supervisor, opened.is_none()) => started,
+                    started = start_when_usable(&config, &host, &mut repairer, &mut supervisor, opened.is_none()) => started,
                     () = stop_requested() => Err("the start was canceled".into()),
                 }
             })?;
@@ -157,7 +157,11 @@ fn live(
             if let Some(opened) = opened.take() {
                 let _ = opened.send(Ok(Info { id: member.id(), flush_audit_log: flush_audit_log.clone() }));
             }
-            let on_ready = || phases.send_modify(|phase| phase.was_ready = true);
+            let mut ready_at = None;
+            let on_ready = || {
+                ready_at = Some(Instant::now());
+                phases.send_modify(|phase| phase.was_ready = true);
+            };
             let mut needs_repair = false;
             let end = runtime.block_on(life.run(service::services(&member), on_ready, async {
                 tokio::select! {
@@ -168,18 +172,15 @@ fn live(
             }));
             let may_repair = config.auto_repair && !must_stop.get() && end != End::Removed;
             let end = wiring::stop(life, &member, end);
+            supervisor.note_end(&end, ready_at.map_or(Duration::ZERO, |at| at.elapsed()));
             restarts = match &end {
                 End::Stopped if needs_repair => {
                     repairer.found_damage();
                     true
                 }
                 End::Stopped => !must_stop.get(),
-                End::Removed => {
-                    let ids = Ids { member: member.id(), cluster: member.cluster_id() };
-                    !must_stop.get() && supervisor.removed(&config, ids)
-                }
-                End::Failed(fatal) => may_repair && repairer.member_failed(fatal),
-                _ => false,
+                End::Failed(fatal) if may_repair && repairer.member_failed(fatal) => true,
+                _ => !must_stop.get() && supervisor.outlives_end(&config, &end),
             };
             Ok(end)
         });
@@ -209,6 +210,27 @@ fn with_runtime(
     result
 }
 
+/// Starts the member. With a members file, it waits for as long as its data is unusable.
+async fn start_when_usable(
+    config: &Settings,
+    host: &Host,
+    repairer: &mut Repairer,
+    supervisor: &mut Supervisor,
+    is_restart: bool,
+) -> Result<(Life, Arc<service::Member>), StartError> {
+    loop {
+        if Box::pin(supervisor.run(config)).await? {
+            *repairer = Repairer::new(config);
+        }
+        match start_or_repair(&Supervisor::settings(config).await, host, repairer, supervisor, is_restart)
+            .await
+        {
+            Err(error) if supervisor.outlives_error(config, &error) => {}
+            started => return started,
+        }
+    }
+}
+
 /// Starts the member. Tries to repair its database first if damage is known, or if the start finds some.
 async fn start_or_repair(
     config: &Settings,
@@ -217,7 +239,6 @@ async fn start_or_repair(
     supervisor: &Supervisor,
     is_restart: bool,
 ) -> Result<(Life, Arc<service::Member>), StartError> {
-    let config = &Box::pin(supervisor.run(config)).await?;
     loop {
         Box::pin(repairer.run(config)).await?;
         match Box::pin(wiring::start(config.clone(), host.clone(), repairer, supervisor)).await {

@@ -1,5 +1,7 @@
 //! Real members that follow a `--members-file`. deploy/helm/events has the same events under Kubernetes.
 
+mod unusable;
+
 use std::fs;
 use std::path::PathBuf;
 

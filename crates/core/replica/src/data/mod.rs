@@ -2,13 +2,12 @@
 //!
 //! [`reading`] collects the findings about a directory, and the table in [`verdict`] turns them into actions for the
 //! server and for all tools. [`standing`] is what earlier runs have learned. [`start`] loads the files of a member that may
-//! run, and tools bring a database up to date with [`replay`]. A member without files follows [`founding`].
+//! run, and tools bring a database up to date with [`replay`].
 
 pub mod admission;
 pub mod advice;
 pub mod cause;
 pub mod database;
-pub mod founding;
 mod markers;
 pub mod reading;
 pub mod received;

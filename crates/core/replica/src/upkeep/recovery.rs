@@ -50,6 +50,8 @@ pub enum RecoveryStep {
 /// The state that outlives the stops and starts of a member with `--auto-repair`.
 #[derive(Default)]
 pub struct Recovery {
+    /// Whether the member outlives [`RecoveryStep::End`], and can be replaced then.
+    has_members_file: bool,
     has_served: bool,
     /// Whether an error has stopped the member on its current database.
     has_failed: bool,
@@ -61,6 +63,11 @@ pub struct Recovery {
 }
 
 impl Recovery {
+    /// Returns the state before the first start.
+    pub fn new(has_members_file: bool) -> Recovery {
+        Recovery { has_members_file, ..Recovery::default() }
+    }
+
     /// Injects a bug. Has no effect without the feature `mutations`.
     pub fn inject(&mut self, mutation: Option<Mutation>) {
         self.mutation = InjectedMutation::new(mutation);
@@ -119,7 +126,9 @@ impl Recovery {
                 }
                 RecoveryStep::Start
             }
-            Obstacle::NoCopy | Obstacle::Local if self.has_served => RecoveryStep::Repair(next_ms),
+            Obstacle::NoCopy | Obstacle::Local if self.has_served && !self.has_members_file => {
+                RecoveryStep::Repair(next_ms)
+            }
             Obstacle::NoCopy | Obstacle::Local | Obstacle::Hopeless => RecoveryStep::End,
         }
     }

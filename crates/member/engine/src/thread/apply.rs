@@ -149,7 +149,7 @@ impl Apply {
             return None;
         }
         let result =
-            work(self).map_err(|Fatal { what, error, cause }| crate::end::Fatal { what, error, cause });
+            work(self).map_err(|Fatal { what, error, cause }| crate::end::Fatal::new(what, error, cause));
         result.map_err(|fatal| self.failure.set_fatal(fatal)).ok()
     }
 

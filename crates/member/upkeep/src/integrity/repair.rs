@@ -12,8 +12,10 @@ use engine::copy::{CopyWriter, STALL_TIMEOUT};
 use engine::end::Fatal;
 use engine::peer::client::{self, Dialer};
 use engine::peer::identity::Identity;
-use engine::{Standby, listeners, resources};
+use engine::{Standby, listeners, members_file, reports, resources};
 use logging as log;
+use membership::start::Fault;
+use membership::{History, Relation};
 use raft::{Index, MemberId};
 use rand::seq::IndexedRandom as _;
 use replica::{Cause, CheckedCopy, Classify, DataDirError, Obstacle, Recovery, RecoveryStep, Repair};
@@ -29,18 +31,20 @@ pub struct Repairer {
     step: RecoveryStep,
     /// What is wrong with the database.
     damage: String,
+    cause: Cause,
     created: Instant,
 }
 
 impl Repairer {
     /// Begins with a repair if an earlier process has found damage.
-    pub fn new(config: &Config) -> Repairer {
-        let (recovery, step) = (Recovery::default(), RecoveryStep::Start);
+    pub fn new(config: &Settings) -> Repairer {
+        let (recovery, step) = (Recovery::new(!config.members_file.is_empty()), RecoveryStep::Start);
         let mut repairer = Repairer {
             recovery,
             needed: Arc::default(),
             step,
             damage: String::new(),
+            cause: Cause::DamagedDatabase,
             created: Instant::now(),
         };
         let database = bootstrap::database(&(Arc::new(OsDisk) as _), config);
@@ -75,20 +79,20 @@ impl Repairer {
     pub fn member_failed(&mut self, fatal: &Fatal) -> bool {
         (self.step, self.damage) =
             (self.recovery.member_failed(self.now_ms(), fatal.cause()), fatal.to_string());
+        self.cause = fatal.cause();
         self.step != RecoveryStep::End
     }
 
     /// Returns whether a repair follows this error of a start.
     pub fn start_failed(&mut self, config: &Config, error: &StartError) -> bool {
-        let cause;
-        (cause, self.damage) = match error.downcast_ref() {
+        (self.cause, self.damage) = match error.downcast_ref() {
             Some(bootstrap::Error::DataDir(error @ DataDirError::DamagedDatabase(without_advice))) => {
                 (error.classify(), without_advice.clone())
             }
             Some(bootstrap::Error::DataDir(error)) => (error.classify(), error.to_string()),
             _ => (Cause::Other, String::new()),
         };
-        self.step = self.recovery.start_failed(self.now_ms(), cause);
+        self.step = self.recovery.start_failed(self.now_ms(), self.cause);
         may_repair(config) && self.step != RecoveryStep::End
     }
 
@@ -101,11 +105,13 @@ impl Repairer {
         // A failing liveness probe would end a long repair. The next start reports a port that cannot be used.
         let _standby = match config.listen_metrics_urls.is_empty() {
             true => None,
-            false => Standby::start(config.clone(), "this member is repairing its database").ok(),
+            false => Standby::between_runs(config.clone(), "this member is repairing its database").ok(),
         };
+        let history = (!config.members_file.is_empty())
+            .then(|| bootstrap::unusable::read_history(config, Fault::DamagedDatabase));
         while let RecoveryStep::Repair(at_ms) = self.step {
             tokio::time::sleep(Duration::from_millis(at_ms.saturating_sub(self.now_ms()))).await;
-            let (obstacle, error) = replace_database(config.clone()).await.err().unzip();
+            let (obstacle, error) = replace_database(config.clone(), history.as_ref()).await.err().unzip();
             self.step = self.recovery.attempted(self.now_ms(), obstacle.map_or(Ok(()), Err));
             let Some(error) = error.map(|error| error.to_string()) else { break };
             match self.step {
@@ -120,7 +126,8 @@ impl Repairer {
                     log::error!("cannot repair the database yet; the member goes on", "error" = error)
                 }
                 RecoveryStep::End => {
-                    return Err(format!("cannot repair the database: {error} ({})", self.damage).into());
+                    let error = format!("{error} ({})", self.damage);
+                    return Err(Fatal::new("cannot repair the database", error, self.cause).into());
                 }
             }
         }
@@ -136,7 +143,10 @@ fn local(error: impl Into<StartError>) -> (Obstacle, StartError) {
     (Obstacle::Local, error.into())
 }
 
-async fn replace_database(mut config: Settings) -> Result<(), (Obstacle, StartError)> {
+async fn replace_database(
+    mut config: Settings,
+    history: Option<&History>,
+) -> Result<(), (Obstacle, StartError)> {
     let begun = Instant::now();
     resources::resolve(&mut config);
     listeners::generate_certificates(&mut config).map_err(local)?;
@@ -169,6 +179,7 @@ async fn replace_database(mut config: Settings) -> Result<(), (Obstacle, StartEr
             .into(),
         ));
     }
+    check_history(&config, &dialer, history).await?;
     let survey = Survey::new(&dialer, &identity, &members).await;
     let fetched = fetch(&config, &repair, &survey).await;
     if fetched.is_err() {
@@ -181,6 +192,22 @@ async fn replace_database(mut config: Settings) -> Result<(), (Obstacle, StartEr
         "took" = begun.elapsed()
     );
     Ok(())
+}
+
+/// Fails if the leader lacks what this member has committed. Only members with a members file report their logs.
+async fn check_history(
+    config: &Settings,
+    dialer: &Dialer,
+    history: Option<&History>,
+) -> Result<(), (Obstacle, StartError)> {
+    const CONFLICT: &str = "this member may have committed writes that the leader lacks";
+    let Some(history) = history else { return Ok(()) };
+    let Ok(list) = members_file::read(config).await else { return Ok(()) };
+    match history.compare(&reports::ask_others(dialer, &list, &config.name).await) {
+        Some(Relation::Conflicts) => Err((Obstacle::Hopeless, CONFLICT.into())),
+        Some(Relation::Behind) => Err((Obstacle::NoCopy, CONFLICT.into())),
+        Some(Relation::Continues) | None => Ok(()),
+    }
 }
 
 async fn fetch(config: &Config, repair: &Repair<'_>, survey: &Survey<'_>) -> Result<CheckedCopy, StartError> {

@@ -9,13 +9,14 @@ use std::time::{Duration, Instant};
 use engine::feature::{Feature, Route, health_field};
 use engine::members_file::{self, INTERVAL};
 use engine::status::Status;
-use engine::{Engine, bootstrap};
+use engine::{Engine, bootstrap, reports};
 use futures_util::future::BoxFuture;
 use golang::hex;
 use http::StatusCode;
 use logging as log;
 use membership::{
-    Answer, Cause, Data, List, Listed, Reconciler, Removal, Report, Running, State, Step, View, Wait,
+    Answer, Beginning, Cause, Data, List, Listed, Reconciler, Removal, Report, Running, State, Step, View,
+    Wait,
 };
 use parking_lot::Mutex;
 use raft::{ConfChangeKind, MemberId};
@@ -49,12 +50,12 @@ impl Feature for Members {
 
     fn route<'a>(&'a self, request: &'a http::request::Parts) -> Route<'a> {
         // Like `/members`, it is for all who may use the peer port: empty and removed members ask too.
-        if request.uri.path() != members_file::REPORT_PATH {
+        if request.uri.path() != reports::PATH {
             return None;
         }
         Some(Box::pin(async move {
             match self.report().await {
-                Ok(report) => members_file::respond(&report),
+                Ok(report) => reports::respond(&report),
                 Err(status) => {
                     grpc::page::text_response(StatusCode::SERVICE_UNAVAILABLE, status.message.to_string())
                 }
@@ -162,7 +163,7 @@ impl Members {
         // The own name may not resolve yet.
         let own = view.members.iter().find(|member| member.id == view.own)?.peer_urls.clone();
         let others = view.addresses().into_iter().filter(|urls| *urls != own).collect();
-        view.answers = members_file::ask(self.engine.peers().dialer(), others).await;
+        view.answers = reports::ask(self.engine.peers().dialer(), others).await;
         view.answers.0.insert(own, Answer::Report(self.report().await.ok()?));
         Some(view)
     }
@@ -221,6 +222,7 @@ impl Members {
             Step::Remove(id, removal) => {
                 let text = match removal {
                     Removal::Empty => "removing a member that has lost its data, to add it anew",
+                    Removal::Unusable => "removing a member that cannot use its data, to add it anew",
                     Removal::Omitted => "removing a member that the list omits",
                 };
                 let name = engine.store().members().list.get(&id).map(|member| member.name.clone());
@@ -254,8 +256,14 @@ impl Members {
             },
             removed: engine.store().members().removed.iter().copied().collect(),
             waits_for: self.wait.lock().as_ref().map(|(wait, _)| wait.to_string()),
+            members: engine.store().members().list.values().cloned().collect(),
+            beginning: Beginning {
+                origin: engine.peers().identity().origin.clone(),
+                first_request: standing.history,
+            },
+            terms: status.terms.iter().map(|(term, first_index)| (term.0, first_index.0)).collect(),
         };
         let list = self.list.lock().as_ref().map(List::to_string);
-        Ok(Report { name: engine.config().name.clone(), list, state: State::Runs(running) })
+        Ok(Report { name: engine.config().name.clone(), list, state: State::Runs(running), bootstrap: None })
     }
 }

@@ -1,28 +1,30 @@
-//! `--members-file` between a stop and a start: the wait of a removed member, and a recovery that a person has ordered.
-//!
-//! As in a repair, only the metrics ports are open.
+//! `--members-file` between a stop and a start: keeps a member with unusable data alive, and runs an approved recovery.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
-use disk::{Disk, Open, OsDisk};
-use engine::bootstrap::StartError;
-use engine::members_file::{self, Attempts, INTERVAL};
+use disk::{Disk, OsDisk};
+use engine::bootstrap::{self, StartError, unusable, wait};
+use engine::end::{End, Fatal, fault_of};
+use engine::members_file::{self, Attempts};
 use engine::peer::client::Dialer;
-use engine::{Standby, listeners};
-use logging as log;
+use engine::{Standby, listeners, reports};
 use membership::rejoin;
 use membership::rescue::Approval;
+use membership::start::Fault;
 use parking_lot::Mutex;
-use replica::Ids;
+use replica::{Classify, DataDirError};
 use settings::{ClusterState, Settings};
 use tokio::sync::watch;
 
-/// Space for the first segments of a new log.
-const LOG_BYTES: u64 = 128 << 20;
+/// A member that has served this long before it met damage can probably serve the rest of its data again.
+const SERVED_MIN: Duration = Duration::from_secs(10);
 
 enum Task {
-    Rejoin(Ids),
+    /// With the error that has shown the fault.
+    Wait(Fault, String),
+    Restart,
     /// With the names or ids of the members that are known to have no quorum.
     Recover(Approval, Vec<String>),
 }
@@ -32,6 +34,10 @@ enum Task {
 pub struct Supervisor {
     task: watch::Sender<Option<Task>>,
     attempts: Arc<Mutex<Attempts>>,
+    /// Whether the last run has failed.
+    has_failed: bool,
+    /// Whether damaged files get another start before they count as unusable.
+    may_retry: bool,
 }
 
 impl Supervisor {
@@ -48,112 +54,128 @@ impl Supervisor {
         let _ = self.task.subscribe().wait_for(Option::is_some).await;
     }
 
-    /// Notes that the member was removed. Returns whether it waits to be listed again, instead of ending.
-    pub fn removed(&self, config: &Settings, ids: Ids) -> bool {
-        self.task.send_replace(Some(Task::Rejoin(ids)));
-        !config.members_file.is_empty()
+    /// Notes the end of a run that has `served` clients for this time.
+    pub fn note_end(&mut self, end: &End, served: Duration) {
+        let is_failure = matches!(end, End::Failed(_));
+        self.may_retry = is_failure && (!self.has_failed || served >= SERVED_MIN);
+        self.has_failed = is_failure;
     }
 
-    /// Does the pending task, or finishes one that a crash has interrupted. Returns the settings for the next start.
-    pub async fn run(&self, config: &Settings) -> Result<Settings, StartError> {
+    /// Returns whether the member lives on after a run that no repair follows.
+    pub fn outlives_end(&mut self, config: &Settings, end: &End) -> bool {
+        let fault = match end {
+            End::Removed => Some(Fault::Removed),
+            End::Inconsistent(_) => Some(Fault::Unclear),
+            End::Failed(fatal) => fatal.fault(),
+            _ => None,
+        };
+        self.plan_wait(config, fault, end.to_string())
+    }
+
+    /// Returns whether the member lives on after its start or its repair has failed.
+    pub fn outlives_error(&mut self, config: &Settings, error: &StartError) -> bool {
+        let of_files = match error.downcast_ref() {
+            Some(bootstrap::Error::DataDir(error)) => Some(error),
+            _ => error.downcast_ref(),
+        };
+        let fault = match of_files {
+            Some(DataDirError::FalseMembers(_)) => Some(Fault::Conflict),
+            Some(DataDirError::Damaged(_)) => Some(Fault::Unclear),
+            Some(error) => fault_of(error.classify()),
+            None => error.downcast_ref().and_then(Fatal::fault),
+        };
+        self.plan_wait(config, fault, error.to_string())
+    }
+
+    fn plan_wait(&mut self, config: &Settings, fault: Option<Fault>, error: String) -> bool {
+        let Some(fault) = fault.filter(|_| !config.members_file.is_empty()) else { return false };
+        let may_retry = std::mem::take(&mut self.may_retry);
+        self.task.send_replace(Some(match fault {
+            Fault::DamagedDatabase | Fault::DamagedLog if may_retry => Task::Restart,
+            _ => Task::Wait(fault, error),
+        }));
+        true
+    }
+
+    /// Does the pending task, or finishes one that a crash has interrupted. Returns false if there was none, so that
+    /// what is known about the files still holds.
+    pub async fn run(&self, config: &Settings) -> Result<bool, StartError> {
         if config.members_file.is_empty() {
-            return Ok(config.clone());
+            return Ok(false);
         }
-        rejoin::finish(&OsDisk, Path::new(&config.data_dir), &config.wal_path())
-            .map_err(|error| failed_move(config, &error))?;
-        match self.task.send_replace(None).or(interrupted_recovery(config).await) {
-            Some(Task::Rejoin(ids)) => wait_and_set_aside(config, ids).await?,
-            Some(Task::Recover(approval, lost)) => {
-                let result = recover(config, &approval, &lost).await;
-                self.attempts.lock().record(approval, &result);
-            }
-            None => {}
+        let mut has_worked = false;
+        let mut task = self.task.send_replace(None);
+        if let Some(Task::Wait(fault, error)) = &task {
+            wait::until_usable(config, *fault, error, || true).await?;
+        }
+        while let Some(point) = missing_volume(config) {
+            let error = format!(
+                "/etc/fstab or a mount unit names {}, but nothing is mounted there. If that volume is lost, mount a new one, \
+                 or remove the entry",
+                point.display()
+            );
+            wait::until_usable(config, Fault::Unmounted, &error, || missing_volume(config).is_none()).await?;
+            has_worked = true;
+        }
+        unusable::finish_setting_aside(config)?;
+
+        if !matches!(task, Some(Task::Recover(..))) {
+            task = interrupted_recovery(config).await.or(task);
+        }
+        if let Some(Task::Recover(approval, lost)) = &task {
+            let result = recover(config, approval, lost).await;
+            self.attempts.lock().record(approval.clone(), &result);
+        }
+        Ok(has_worked || task.is_some())
+    }
+
+    /// Returns the settings for the next start.
+    pub async fn settings(config: &Settings) -> Settings {
+        if config.members_file.is_empty() {
+            return config.clone();
         }
         // A member that has data starts whatever its file says.
         let mut config = members_file::implied(config, members_file::read(config).await.ok().as_ref());
         if rejoin::has_kept_files(&OsDisk, Path::new(&config.data_dir)) {
             config.initial_cluster_state = ClusterState::Existing;
         }
-        Ok(config)
+        config
     }
 }
 
-fn failed_move(config: &Settings, error: &std::io::Error) -> String {
-    format!(
-        "cannot set the old files in {} aside: {error}; check that directory, or move them by hand",
-        config.data_dir
-    )
+/// Returns the mount point of a volume that should have the missing database or log.
+fn missing_volume(config: &Settings) -> Option<PathBuf> {
+    let places = [
+        (config.snap_path(), OsDisk.exists(&config.db_path())),
+        (config.wal_path(), wal::Wal::exists(&OsDisk, &config.wal_path())),
+    ];
+    let mut empty = places.into_iter().filter(|(_, has_files)| !has_files);
+    empty.find_map(|(dir, _)| objects::missing_mount(&std::path::absolute(dir).ok()?))
 }
 
-async fn wait_and_set_aside(config: &Settings, ids: Ids) -> Result<(), StartError> {
-    const WAITS: &str = "this member was removed, and waits";
-    let standby = Standby::start(config.clone(), WAITS)?;
-    let mut config = config.clone();
-    listeners::generate_certificates(&mut config)?;
-    let dialer = Dialer::new(&config)?;
-    let mut logged = String::new();
-    while let Err(reason) = check_rejoin(&config, &dialer, ids).await {
-        if reason != logged {
-            log::warning!(WAITS, "reason" = &reason);
-            standby.set_reason(&format!("{WAITS}: {reason}"));
-            logged = reason;
-        }
-        tokio::time::sleep(INTERVAL).await;
-    }
-    let data_dir = Path::new(&config.data_dir);
-    let kept = rejoin::set_aside(&OsDisk, data_dir, &config.wal_path(), ids.member)
-        .map_err(|error| failed_move(&config, &error))?;
-    log::warning!(
-        "this member is listed again, and joins without data; delete its old files when you no longer need them",
-        "old-files" = log::Value::text(data_dir.join(kept).display())
-    );
-    Ok(())
-}
-
-async fn check_rejoin(config: &Settings, dialer: &Dialer, ids: Ids) -> Result<(), String> {
-    let list = members_file::read(config).await.map_err(|error| format!("it cannot use {error}"))?;
-    let answers = match list.has(&config.name) {
-        true => members_file::ask_others(dialer, &list, &config.name).await,
-        false => membership::Answers::default(),
-    };
-    rejoin::check(&config.name, ids.cluster, ids.member, &list, &answers)?;
-
-    // A learner on a full disk would block all other changes.
-    let size = OsDisk.open(&config.db_path(), Open::read()).and_then(|file| file.len()).unwrap_or(0);
-    for (dir, needed) in [(config.snap_path(), size + LOG_BYTES), (config.wal_path(), LOG_BYTES)] {
-        if OsDisk.free_bytes(&dir).is_ok_and(|free| free < needed) {
-            return Err(format!(
-                "{} needs {} free beside the old files; make room, or give the member an empty volume",
-                dir.display(),
-                golang::size(needed)
-            ));
-        }
-    }
-    Ok(())
-}
-
-/// No member starts on half exchanged files, and a container that does not start cannot be entered.
+/// No member starts on half exchanged files. `etcdutl recover` also finishes the exchange of a salvage.
 async fn interrupted_recovery(config: &Settings) -> Option<Task> {
     if !OsDisk.exists(&config.wal_path().join(wal::FENCE)) {
         return None;
     }
-    let approval = members_file::read_approval(config).await.ok().filter(Approval::is_recovery)?;
+    let approval = members_file::read_approval(config)
+        .await
+        .ok()
+        .filter(|approval| approval.is_recovery() || approval.is_salvage())?;
     let list = members_file::read(config).await.ok()?;
     let mut config = config.clone();
     listeners::generate_certificates(&mut config).ok()?;
-    let answers = members_file::ask_others(&Dialer::new(&config).ok()?, &list, &config.name).await;
+    let answers = reports::ask_others(&Dialer::new(&config).ok()?, &list, &config.name).await;
     let has_leader = answers.running().any(|(_, running)| running.leader != 0);
     let lost = list.entries().iter().filter(|listed| answers.agreeing(listed, &list).is_some());
     (!has_leader).then(|| Task::Recover(approval, lost.map(|listed| listed.name.clone()).collect()))
 }
 
 async fn recover(config: &Settings, approval: &Approval, lost: &[String]) -> Result<(), String> {
-    let _standby = Standby::start(config.clone(), "this member is recovering the cluster").ok();
+    let _standby = Standby::between_runs(config.clone(), "this member is recovering the cluster").ok();
     let mut args =
         vec!["recover".into(), config.data_dir.clone(), "--yes".into(), format!("--lost={}", lost.join(","))];
-    if !config.backup.url.is_empty() {
-        args.push(format!("--backup-url={}", config.backup.url));
-        args.push(format!("--backup-interval={}", golang::duration(config.backup.interval)));
-    }
-    members_file::run_etcdutl(config, args, approval).await
+    args.extend(members_file::wal_flag(config, "wal-dir"));
+    args.extend(members_file::backup_flags(config));
+    members_file::run_rescue(config, args, approval).await
 }

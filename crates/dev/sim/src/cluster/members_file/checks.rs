@@ -8,22 +8,31 @@ use raft::ConfState;
 use super::{HOLD_MS, HOSTS, host_of};
 use crate::cluster::world::World;
 
+/// What a host has on its volume.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Condition {
+    Empty,
+    /// The files of this member, which does not run.
+    Unusable(u64),
+    Runs(u64),
+}
+
 /// What was true when a host asked the others.
 #[derive(Debug, Default)]
 pub(super) struct Truth {
     /// The hosts in its file.
     pub listed: BTreeSet<u64>,
-    /// The hosts that had the same file and have answered at their own address, each with the member on its volume.
-    pub heard: BTreeMap<u64, Option<u64>>,
+    /// The hosts that had the same file and have answered at their own address.
+    pub heard: BTreeMap<u64, Condition>,
 }
 
 impl Truth {
     fn runs(&self, id: u64) -> bool {
-        self.heard.get(&host_of(id)) == Some(&Some(id))
+        self.heard.get(&host_of(id)) == Some(&Condition::Runs(id))
     }
 
     fn is_empty(&self, host: u64) -> bool {
-        self.heard.get(&host) == Some(&None)
+        self.heard.get(&host) == Some(&Condition::Empty)
     }
 }
 
@@ -63,6 +72,15 @@ impl StepChecker {
 }
 
 impl World {
+    pub(super) fn condition_of(&self, host: u64) -> Condition {
+        let own = &self.fleet.hosts[&host];
+        match self.process_on(host) {
+            Some(_) => Condition::Runs(own.id),
+            None if own.has_data => Condition::Unusable(own.id),
+            None => Condition::Empty,
+        }
+    }
+
     /// Ends the faults of the hosts, and checks that the voters become those of the list. Returns false if a lost volume
     /// has cost the quorum.
     pub fn converge_on_list(&mut self) -> Result<bool, String> {

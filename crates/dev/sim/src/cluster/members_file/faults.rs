@@ -97,8 +97,9 @@ impl World {
         let [from, to] = [asker, reached].map(|host| &self.fleet.hosts[&host]);
         let is_cut = self.network.is_cut(from.id, to.id) || self.network.is_cut(to.id, from.id);
         let listens = match self.members.get(&to.id).filter(|_| to.has_data) {
+            Some(_) if to.task.waiting.has_unusable_files() => to.down_until_ms <= now_ms,
             Some(member) => member.process.is_some() && member.paused_until_ms <= now_ms,
-            None => to.down_until_ms <= now_ms && to.file.hosts.contains(&reached),
+            None => to.down_until_ms <= now_ms,
         };
         (listens && !is_cut && !self.network.loses(&mut self.rng)).then_some(reached)
     }

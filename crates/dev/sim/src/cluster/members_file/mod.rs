@@ -5,6 +5,7 @@
 mod checks;
 mod faults;
 mod rounds;
+mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet};
 

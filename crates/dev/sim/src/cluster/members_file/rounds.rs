@@ -1,16 +1,20 @@
-//! The rounds of questions of leaders, removed members and empty ones, as in `upkeep/src/members` and
-//! `engine/src/bootstrap/founding.rs`. Answers are given when a round begins, and take effect after a delay.
+//! The rounds of questions of all hosts, and the steps of a leader as in `upkeep/src/members`. Answers are given when a
+//! round begins, and take effect after a delay.
 
-use membership::{Answer, Answers, List, Reconciler, Removal, Report, Running, State, Step, View, rejoin};
+use std::collections::BTreeSet;
+
+use membership::{
+    Answer, Answers, Beginning, Data, List, Reconciler, Removal, Report, Running, State, Step, View,
+};
 use node::Input;
 use proto::membershippb::{Attributes, ClusterMemberAttrSetRequest};
 use raft::{ConfChange, ConfChangeKind, MemberId, Role};
-use replica::founding;
 
 use super::checks::{StepChecker, Truth};
+use super::waiting::Waiting;
 use super::{HOLD_MS, HOSTS, ID_STRIDE, host_of};
 use crate::boot::{CLUSTER, Identity, member_info};
-use crate::cluster::member::{Departure, Member};
+use crate::cluster::member::Departure;
 use crate::cluster::world::World;
 use crate::process::Reply;
 
@@ -20,7 +24,7 @@ const ANSWER_DELAY_MS_MAX: u64 = 400;
 const REQUEST_TIMEOUT_MS: u64 = 1000;
 
 #[derive(Default)]
-enum Phase {
+pub(super) enum Phase {
     #[default]
     Sleeping,
     /// The answers on their way let an empty host start as this member.
@@ -45,6 +49,7 @@ pub(super) struct Task {
     rests_until_ms: u64,
     reconciler: Option<Reconciler>,
     checker: StepChecker,
+    pub waiting: Waiting,
 }
 
 impl Task {
@@ -103,34 +108,21 @@ impl World {
         self.publish(host);
         self.notice_removal(host);
 
+        if self.process_on(host).is_none() {
+            return self.follow_start_table(host);
+        }
+
         let own = &self.fleet.hosts[&host];
-        let id = own.id;
         let Some(list) = own.file.parse() else {
             self.fleet.host(host).task.reconciler().interrupt();
             return Ok(Phase::Sleeping);
         };
-        if !own.has_data {
-            return self.ask_as_empty(host);
-        }
-        if self.members[&id].departure == Some(Departure::Removed) {
-            let is_removed = |host: &u64| {
-                let other = &self.fleet.hosts[host];
-                other.has_data && self.members[&other.id].departure == Some(Departure::Removed)
-            };
-            if own.file.hosts.contains(&host) && own.file.hosts.iter().all(is_removed) {
-                // It knows nobody to ask, so a person empties it, as its log says.
-                return Ok(Phase::Rejoining);
-            }
-            let (answers, _) = self.ask(host, &[]);
-            let verdict = rejoin::check(&member_info(host).name, CLUSTER, id, &list, &answers);
-            return Ok(verdict.map_or(Phase::Sleeping, |()| Phase::Rejoining));
-        }
-
         let may_rest = self.now_ms() < own.task.rests_until_ms;
         let Some(view) = self.leader_view(host, list).filter(|view| !(may_rest && view.is_settled())) else {
             return Ok(Phase::Sleeping);
         };
-        let (answers, truth) = self.ask(host, &view.members);
+        let (answers, truth) =
+            self.ask(host, &view.members.iter().map(|member| host_of(member.id)).collect());
         Ok(Phase::Asking(View { answers, ..view }, truth))
     }
 
@@ -191,11 +183,11 @@ impl World {
         })
     }
 
-    /// Asks the listed hosts and those of `members` for their reports.
-    fn ask(&mut self, host: u64, members: &[store::Member]) -> (Answers, Truth) {
+    /// Asks the listed hosts and the `further` ones for their reports.
+    pub(super) fn ask(&mut self, host: u64, further: &BTreeSet<u64>) -> (Answers, Truth) {
         let mut answers = Answers::default();
         let mut truth = Truth { listed: self.fleet.hosts[&host].file.hosts.clone(), ..Truth::default() };
-        for asked in &truth.listed | &members.iter().map(|member| host_of(member.id)).collect() {
+        for asked in &truth.listed | further {
             let reached = self.reach(host, asked);
             let answer =
                 reached.map_or(Answer::Silent("timeout".into()), |host| Answer::Report(self.report_of(host)));
@@ -203,22 +195,43 @@ impl World {
 
             let other = &self.fleet.hosts[&asked];
             if reached == Some(asked) && other.file.hosts == truth.listed {
-                truth.heard.insert(asked, other.has_data.then_some(other.id));
+                truth.heard.insert(asked, self.condition_of(asked));
             }
         }
         (answers, truth)
     }
 
     fn report_of(&self, host: u64) -> Report {
-        let state = self.process_on(host).map_or(State::Empty, |process| {
-            let id = process.id();
-            let leader = process.node().raft().soft_state().leader.0;
-            let removed = process.store().members().removed.iter().copied().collect();
-            let applied = process.applier.index().0;
-            State::Runs(Running { cluster: CLUSTER, id, leader, applied, removed, ..Running::default() })
-        });
-        let list = self.fleet.hosts[&host].file.parse().map(|list| list.to_string());
-        Report { name: member_info(host).name, list, state }
+        let own = &self.fleet.hosts[&host];
+        let Some(process) = self.process_on(host) else {
+            return self.situation_of(host).report(own.task.waiting.replace);
+        };
+
+        let raft = process.node().raft();
+        let members = process.store().members();
+        let standing = process.applier.database().standing();
+        let running = Running {
+            cluster: CLUSTER,
+            id: own.id,
+            leader: raft.soft_state().leader.0,
+            applied: process.applier.index().0,
+            log_end: (raft.term_at(raft.last_index()).unwrap_or_default().0, raft.last_index().0),
+            data: match (standing.is_damaged(), standing.is_disputed()) {
+                (true, _) => Data::Damaged,
+                (false, true) => Data::Disputed,
+                (false, false) => Data::Sound,
+            },
+            removed: members.removed.iter().copied().collect(),
+            waits_for: None,
+            members: members.list.values().cloned().collect(),
+            beginning: Beginning {
+                origin: self.began_empty(own.id).then(|| wal::origin::EMPTY.into()),
+                first_request: standing.history,
+            },
+            terms: raft.terms().iter().map(|(term, first_index)| (term.0, first_index.0)).collect(),
+        };
+        let list = own.file.parse().map(|list| list.to_string());
+        Report { name: member_info(host).name, list, state: State::Runs(running), bootstrap: None }
     }
 
     fn decide(&mut self, host: u64, view: &View, truth: &Truth) -> Result<Step, String> {
@@ -267,7 +280,7 @@ impl World {
             }
             Step::Remove(id, removal) => {
                 match removal {
-                    Removal::Empty => self.summary.list_replacements += 1,
+                    Removal::Empty | Removal::Unusable => self.summary.list_replacements += 1,
                     Removal::Omitted => self.summary.list_removals += 1,
                 }
                 (ConfChangeKind::RemoveNode, id, Vec::new())
@@ -280,88 +293,5 @@ impl World {
         self.interrupt_step(host);
         self.interrupt_step(host_of(member));
         Some(id)
-    }
-
-    fn set_files_aside(&mut self, host: u64) -> Result<Phase, String> {
-        let id = self.fleet.hosts[&host].id;
-        if !self.ledger.latest_model().removed.contains(&id) {
-            return Err(format!("member {id} gives up its files although it was not removed"));
-        }
-        self.trace(id, || "sets its files aside".into());
-        self.summary.rejoins += 1;
-        self.fleet.host(host).has_data = false;
-        Ok(Phase::Sleeping)
-    }
-
-    fn ask_as_empty(&mut self, host: u64) -> Result<Phase, String> {
-        let mut others = self.fleet.hosts[&host].file.hosts.clone();
-        if !others.remove(&host) {
-            return Ok(Phase::Sleeping);
-        }
-        // A member that lists this host calls it, and is asked in return.
-        let calls = |other: &u64| {
-            self.process_on(*other)
-                .is_some_and(|process| process.store().members().list.keys().any(|id| host_of(*id) == host))
-        };
-        let callers = (1..=HOSTS).filter(calls).collect();
-
-        let mut answers = Vec::new();
-        for asked in &others | &callers {
-            let reached = self.reach(host, asked);
-            let answer = reached.and_then(|host| self.founding_answer(host));
-            let answer = answer.unwrap_or(founding::Answer::Silent("timeout".into()));
-            let sender = reached.map(|host| member_info(host).name);
-            answers.extend(founding::attribute(&member_info(asked).name, sender.as_deref(), answer));
-        }
-
-        // `--initial-cluster-state=existing` is set only where nothing else can prevent a second cluster.
-        let exists = self.ledger.leader_count() > 0;
-        let objection =
-            (exists && others.iter().all(|other| !self.fleet.hosts[other].has_data)).then_some("existing");
-        let has_met_cluster =
-            answers.iter().any(|(_, answer)| matches!(answer, founding::Answer::Runs { .. }));
-        let cluster = self.new_cluster_id(host);
-        let (member, initial_members) =
-            match founding::decide(&member_info(host), cluster, objection, &answers) {
-                founding::Step::Wait(_) => return Ok(Phase::Sleeping),
-                founding::Step::Found if cluster != CLUSTER || (exists && !has_met_cluster) => {
-                    return Err(format!("it bootstraps a second cluster after {answers:?}"));
-                }
-                founding::Step::Found => (host, self.initial_members),
-                founding::Step::Join(ids, _) => (ids.member, 0),
-            };
-        Ok(Phase::Starting(Identity { member, initial_members, ..self.members[&1].identity }))
-    }
-
-    /// Returns the id of the cluster that a host would bootstrap. Each list has its own.
-    fn new_cluster_id(&self, host: u64) -> u64 {
-        let file = &self.fleet.hosts[&host].file;
-        CLUSTER + self.fleet.versions.iter().take_while(|version| *version != file).count() as u64
-    }
-
-    fn founding_answer(&self, host: u64) -> Option<founding::Answer> {
-        let Some(process) = self.process_on(host) else {
-            return Some(founding::Answer::Empty(self.new_cluster_id(host)));
-        };
-        let members = Vec::from_iter(process.store().members().list.values().cloned());
-        let began_empty = self.began_empty(process.id());
-        (!members.is_empty()).then_some(founding::Answer::Runs { cluster: CLUSTER, members, began_empty })
-    }
-
-    fn start_empty(&mut self, identity: Identity) -> Phase {
-        let id = identity.member;
-        let mut member = Member::new(identity, self.rng.next(), self.now_ms());
-        if let Some(old) = self.members.remove(&id).filter(|old| old.departure.is_some()) {
-            self.trace(id, || "--- returns without data under its old id".into());
-            member.is_betrayed = true;
-            member.lost_log = old.log_model;
-        }
-        self.members.insert(id, member);
-
-        let host = self.fleet.host(host_of(id));
-        host.id = id;
-        host.has_data = true;
-        self.interrupt_step(host_of(id));
-        Phase::Sleeping
     }
 }

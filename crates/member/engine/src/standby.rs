@@ -1,7 +1,9 @@
-//! Answers the probes on the ports for clients and metrics while the member starts: alive, not ready, and why.
+//! The server of a member that does not serve yet. Probes learn that it is alive and not ready, and why. Peers get its
+//! report while it waits.
 //!
-//! Other requests get no answer, as in Go etcd. Clients then try their next endpoint, whereas some exit after an error.
+//! Clients get no answer, as in Go etcd. They then try their next endpoint, whereas some exit after an error.
 
+use std::convert::Infallible;
 use std::future::ready;
 use std::io;
 use std::sync::Arc;
@@ -19,32 +21,52 @@ use grpc::server::{Intake, Server, Service, StreamHandler};
 use http::{HeaderValue, Method, Response, StatusCode, header};
 use parking_lot::Mutex;
 use serde_json::json;
+use settings::Settings;
 use tokio::sync::{oneshot, watch};
 
-use crate::listeners::{BoundListener, Listeners};
+use crate::end::StartError;
+use crate::listeners::{self, BoundListener, Listeners};
+use crate::resources;
 
 /// An ordinary start ends within this time. As in etcd, its first requests wait and then succeed.
 const DELAY: Duration = Duration::from_secs(3);
+/// Pause after a connection could not be accepted, perhaps for lack of file descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 /// The first reason why a member is not ready.
 pub const OPENING: &str = "this member is opening its data directory, or looking for its cluster";
 
-/// The server of a member that starts. It has its own thread, because opening the files blocks that of the member.
-pub struct Probes {
+/// The server has its own thread, because opening the files blocks that of the member.
+pub struct Standby {
     reason: Arc<Mutex<String>>,
     /// The listeners that have not been handed over, by address. The thread ends after the last.
     pending: Mutex<Vec<(String, oneshot::Sender<Intake>)>>,
     stop: watch::Sender<bool>,
     server: Option<Server>,
+    /// The listeners that it has bound for itself.
+    own_listeners: Option<Listeners>,
 }
 
-impl Probes {
-    pub fn start(listeners: &Listeners, limits: Limits) -> io::Result<Probes> {
+impl Standby {
+    /// Answers on the metrics ports of a stopped member, whose clients find closed ports. Must be called inside a runtime.
+    pub fn between_runs(mut config: Settings, reason: &str) -> Result<Standby, StartError> {
+        resources::resolve(&mut config);
+        listeners::generate_certificates(&mut config)?;
+        let (client_limits, _) = listeners::limits(&config, resources::connection_limits()?);
+        let listeners = Listeners::bind_metrics(&config)?;
+        let mut standby = Standby::start(&listeners, client_limits)?;
+        standby.own_listeners = Some(listeners);
+        standby.set_reason(reason);
+        Ok(standby)
+    }
+
+    /// Answers on the ports for clients and metrics, until each is handed over.
+    pub(crate) fn start(listeners: &Listeners, limits: Limits) -> io::Result<Standby> {
         let all = Vec::from_iter(listeners.metrics.iter().chain(&listeners.clients).chain(&listeners.http));
         // The server and the held sockets of each listener share the file descriptors for clients.
         let share = (limits.connections_max / (all.len() + 1)).max(1);
         let limits = Limits { connections_max: share, ..limits };
         let (stop, stopping) = watch::channel(false);
-        let server = Server::start("probes", 1, limits, Arc::default(), stopping, |_| ())?;
+        let server = Server::start("standby", 1, limits, Arc::default(), stopping, |_| ())?;
         let reason = Arc::new(Mutex::new(OPENING.to_owned()));
 
         let mut pending = Vec::new();
@@ -59,10 +81,12 @@ impl Probes {
         }
         let done = stop.clone();
         server.runtime().spawn(async move {
-            join_all(tasks).await;
-            done.send_replace(true);
+            // Without listeners, the server is there for peers alone.
+            if !join_all(tasks).await.is_empty() {
+                done.send_replace(true);
+            }
         });
-        Ok(Probes { reason, pending: Mutex::new(pending), stop, server: Some(server) })
+        Ok(Standby { reason, pending: Mutex::new(pending), stop, server: Some(server), own_listeners: None })
     }
 
     /// Sets why the member is not ready.
@@ -70,8 +94,30 @@ impl Probes {
         *self.reason.lock() = String::from(reason);
     }
 
+    /// Answers peers with `handler` while this future lives. Afterwards they wait in the backlog for the running member.
+    pub(crate) async fn answer_peers(&self, listeners: &[BoundListener], handler: HttpHandler) -> Infallible {
+        let accept = async |BoundListener { listener, security }: &BoundListener| {
+            let Some(server) = &self.server else { return };
+            let service = Service {
+                http1: handler.clone(),
+                http2: None,
+                http2_requires_tls: false,
+                security: security.clone(),
+            };
+            let intake = server.intake(service);
+            loop {
+                match listener.accept().await {
+                    Ok(socket) => intake.serve(socket).await,
+                    Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
+                }
+            }
+        };
+        join_all(listeners.iter().map(accept)).await;
+        std::future::pending().await
+    }
+
     /// Lets `server` serve `listener`, including the gRPC clients that have connected so far.
-    pub fn hand_over(&self, listener: Listener, server: &Server, service: Service) {
+    pub(crate) fn hand_over(&self, listener: Listener, server: &Server, service: Service) {
         let mut pending = self.pending.lock();
         if let Some(at) = pending.iter().position(|(address, _)| *address == listener.address()) {
             let (_, sender) = pending.remove(at);
@@ -81,7 +127,7 @@ impl Probes {
     }
 }
 
-impl Drop for Probes {
+impl Drop for Standby {
     /// Waits until the sockets are closed, so that the next start can bind them.
     fn drop(&mut self) {
         self.stop.send_replace(true);

@@ -1,0 +1,172 @@
+//! The table of a member that does not serve yet. The first row that applies decides.
+//!
+//! | its files | it sees | it does |
+//! |---|---|---|
+//! | unusable | that the cause may have gone, as with a new leader | starts again, which includes `--auto-repair` |
+//! | any | a members file that is unusable or omits it | waits |
+//! | of a conflicting history, not mounted, or unclear | anything | waits |
+//! | damaged, outdated or removed | that its cluster has committed its removal | sets them aside, and is then empty |
+//! | damaged or outdated | a leader of its cluster that continues its history | asks to be replaced |
+//! | without a log | a cluster that lists it, and in which it has never run | joins |
+//! | none | that all others are empty, and that nobody objects | bootstraps the cluster |
+//! | none | that all others are empty, and that the backup has a history | restores that, once approved |
+//! | damaged, or a database without a log | that all others are empty, if there are any | salvages them, once approved |
+//! | any | anything else, and silence above all | waits |
+//!
+//! With `--auto-bootstrap` alone, only the rows that join and bootstrap apply, and unusable files end the member.
+
+mod empty;
+mod situation;
+#[cfg(test)]
+mod tests;
+mod unusable;
+
+use store::Member;
+
+pub use self::situation::{Fault, Files, NewCluster, Objection, Restorable, Situation};
+use crate::rescue::{self, Approval};
+use crate::{List, Listed};
+
+/// The most callers that are asked in return in one round, or remembered.
+pub const CALLERS_MAX: usize = 16;
+
+/// What the member does next.
+#[derive(Clone, Debug, PartialEq)]
+#[allow(missing_docs, reason = "the fields are described with their variants")]
+pub enum Action {
+    /// Says this, and asks again.
+    Wait(String),
+    /// Ends with this error, which only a change of its settings can remove.
+    Exit(String),
+    /// Tries its files again.
+    Restart,
+    /// Creates the [`NewCluster`].
+    Bootstrap,
+    /// Joins the `cluster` of these `members` as `id`.
+    Join { cluster: u64, id: u64, members: Vec<Member> },
+    /// Waits for this `reason`, and reports that the leader may replace the member `id`.
+    AskForReplacement { id: u64, reason: String },
+    /// Moves away the files that it had under this id.
+    SetAside(u64),
+    /// Restores the backup, which ends with this timeline.
+    Restore(Approval, u64),
+    /// Finds out what a salvage would lose, without changing the files.
+    PreviewSalvage,
+    /// Salvages its files.
+    Salvage(Approval),
+}
+
+/// Remembers what earlier rounds of one wait have shown.
+pub struct Table {
+    hold_ms: u64,
+    /// The list of the last round.
+    list: Option<List>,
+    /// A cluster that has called once still exists when it stops calling, as it does between a removal and an addition.
+    running_callers: Vec<Listed>,
+    /// The code that the rescue file had at its first reading, or an empty one once the file has had another. It may
+    /// have restored a cluster already, whose writes have not reached the backup.
+    leftover_code: Option<String>,
+    /// The time of the first round, and the leader that the others had then, or 0.
+    first_round: Option<(u64, u64)>,
+    /// The evidence of a conflict disappears as the leader's log grows.
+    has_seen_conflict: bool,
+}
+
+impl Table {
+    /// `hold_ms` is [`crate::HOLD_MS`], except in a simulation.
+    pub fn new(hold_ms: u64) -> Table {
+        Table {
+            hold_ms,
+            list: None,
+            running_callers: Vec::new(),
+            leftover_code: None,
+            first_round: None,
+            has_seen_conflict: false,
+        }
+    }
+
+    /// Returns the earlier callers that must be among [`Situation::callers`] again.
+    pub fn running_callers(&self) -> &[Listed] {
+        &self.running_callers
+    }
+
+    /// Returns the next action after a round of questions.
+    pub fn decide(&mut self, now_ms: u64, situation: &Situation) -> Action {
+        self.observe(situation);
+        let action = match &situation.files {
+            Files::Empty | Files::Incomplete => self.for_missing_log(situation),
+            Files::Unusable(fault, history) => self.for_unusable(now_ms, situation, *fault, history),
+        };
+        self.assert_invariants(situation, &action);
+        action
+    }
+
+    fn observe(&mut self, situation: &Situation) {
+        if self.list.as_ref() != situation.own_list() {
+            self.list = situation.own_list().cloned();
+            self.leftover_code = None;
+        }
+        if let Some(Ok(approval)) = &situation.approval {
+            let leftover_code = self.leftover_code.get_or_insert_with(|| approval.code.clone());
+            if *leftover_code != approval.code {
+                leftover_code.clear();
+            }
+        }
+
+        for caller in &situation.callers {
+            let runs =
+                situation.answers.report(&caller.peer_urls).is_some_and(|report| report.running().is_some());
+            if runs && !self.running_callers.contains(caller) && self.running_callers.len() < CALLERS_MAX {
+                self.running_callers.push(caller.clone());
+            }
+        }
+    }
+
+    /// Checks what no row may break, whatever the files and the others say.
+    fn assert_invariants(&self, situation: &Situation, action: &Action) {
+        let Situation { files, answers, .. } = situation;
+        let may_be_replaced = matches!(files, Files::Unusable(fault, _) if fault.is_replaceable());
+        let is_approved = |approval: &Approval| situation.approval == Some(Ok(approval.clone()));
+        let others_are_empty = || {
+            situation
+                .own_list()
+                .is_some_and(|list| rescue::not_empty(&situation.name, list, answers).is_none())
+        };
+        match action {
+            Action::Wait(_) | Action::Restart | Action::PreviewSalvage => {}
+            Action::Exit(_) => assert!(situation.list.is_none(), "a member with a members file exits"),
+            Action::Bootstrap | Action::Join { .. } => {
+                assert!(!matches!(files, Files::Unusable(..)), "unusable files count as empty");
+            }
+            Action::AskForReplacement { .. } => {
+                assert!(
+                    may_be_replaced && !self.has_seen_conflict,
+                    "a member gives up what may be the only copy"
+                );
+                assert!(answers.leaders().next().is_some(), "a member gives up its files without a leader");
+            }
+            Action::SetAside(id) => {
+                assert!(
+                    may_be_replaced && !self.has_seen_conflict,
+                    "a member gives up what may be the only copy"
+                );
+                let is_removed = answers.running().any(|(_, running)| running.removed.contains(id));
+                assert!(is_removed, "files are set aside before the removal is committed");
+            }
+            Action::Restore(approval, _) => {
+                assert!(
+                    *files == Files::Empty && others_are_empty(),
+                    "a restore passes over a member's data"
+                );
+                assert!(is_approved(approval), "a restore lacks its approval");
+            }
+            Action::Salvage(approval) => {
+                assert!(
+                    *files != Files::Empty && others_are_empty(),
+                    "a salvage passes over a member's data"
+                );
+                assert!(is_approved(approval), "a salvage lacks its approval");
+            }
+        }
+    }
+}

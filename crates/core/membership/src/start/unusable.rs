@@ -1,0 +1,144 @@
+//! The rows for a member that cannot run on its files.
+
+use super::{Action, Fault, Situation, Table};
+use crate::{Data, History, List, Relation, rescue};
+
+const CONFLICT: &str = "it may have committed writes that the leader lacks, so it is neither repaired nor replaced. If the \
+                        others have the right data, keep a copy of its files, and give it an empty data directory";
+
+impl Table {
+    pub(super) fn for_unusable(
+        &mut self,
+        now_ms: u64,
+        situation: &Situation,
+        fault: Fault,
+        history: &History,
+    ) -> Action {
+        // A recovery removes the others and counts the entries anew, so their logs cannot be compared with its own.
+        let relation = history.compare(&situation.answers).filter(|_| fault != Fault::Removed);
+        self.has_seen_conflict |= relation == Some(Relation::Conflicts);
+        if self.may_have_healed(now_ms, situation, fault) {
+            return Action::Restart;
+        }
+        let Some(list) = situation.own_list() else { return Action::Wait(situation.explain_list()) };
+
+        let wait = |advice: &str| Action::Wait(format!("{}; {advice}", fault.text()));
+        match fault {
+            Fault::Unmounted => return wait("mount it, and the member goes on"),
+            Fault::Unclear => return wait("the error in its log says what to do"),
+            Fault::Conflict => return wait(CONFLICT),
+            Fault::DamagedDatabase | Fault::DamagedLog if situation.has_only_copy(list) => {
+                let by_hand = || {
+                    wait(
+                        "no other member has the data, so run 'etcdutl salvage' as the error in its log says",
+                    )
+                };
+                return salvage(situation, fault.text()).unwrap_or_else(by_hand);
+            }
+            _ if self.has_seen_conflict || relation == Some(Relation::Behind) => return wait(CONFLICT),
+            Fault::DamagedDatabase | Fault::DamagedLog | Fault::Outdated | Fault::Removed => {}
+        }
+
+        let Some(id) = history.id else {
+            return wait(
+                "its files do not tell their cluster. If the others have a quorum, give it an empty data directory",
+            );
+        };
+        let action = match (confirm_removal(situation, list, history, id), fault) {
+            (Some(Ok(())), _) => Action::SetAside(id),
+            (Some(Err(advice)), _) => return wait(advice),
+            (None, Fault::Removed) => {
+                return wait(
+                    "no listed member that has a leader confirms that; start the others. If they were restored, or are not \
+                     listed, give this one an empty data directory",
+                );
+            }
+            (None, _) => {
+                let mut leaders = situation.answers.leaders();
+                if !leaders.any(|leader| history.is_in_cluster_of(leader) && leader.has_member(id)) {
+                    return wait(
+                        "only a leader of its cluster can replace it, so start the others. If they are damaged too, compare \
+                         all with 'etcdutl salvage --dry-run', and give all but the best an empty data directory",
+                    );
+                }
+                let progress = situation.explain_cluster().unwrap_or_default();
+                Action::AskForReplacement {
+                    id,
+                    reason: format!("{}, so it asks to be replaced; {progress}", fault.text()),
+                }
+            }
+        };
+        // A learner on a full disk would block all other changes.
+        situation.lacks_space.as_deref().map_or(action, wait)
+    }
+
+    /// Returns whether another start may succeed on the same files.
+    fn may_have_healed(&mut self, now_ms: u64, situation: &Situation, fault: Fault) -> bool {
+        let newest =
+            situation.answers.running().max_by_key(|(_, running)| (running.leader != 0, running.log_end));
+        let leader = newest.map_or(0, |(_, running)| running.leader);
+        let (since_ms, first_leader) = *self.first_round.get_or_insert((now_ms, leader));
+        let waited_ms = now_ms - since_ms;
+
+        let has_leader_changed = leader != first_leader && waited_ms >= self.hold_ms / 10;
+        let is_overdue = waited_ms >= 2 * self.hold_ms;
+        // Go etcd does not report its leader.
+        let has_cluster_changed = has_leader_changed || leader == 0 && is_overdue;
+        match fault {
+            // A snapshot of the leader could overwrite the files.
+            Fault::Outdated | Fault::Conflict if self.has_seen_conflict => {
+                newest.is_none() && has_cluster_changed
+            }
+            // Only a leader wins a quarrel, and the next one may judge otherwise.
+            Fault::Outdated | Fault::Conflict => has_cluster_changed,
+            Fault::DamagedDatabase => {
+                situation.repairs && newest.is_some() && has_cluster_changed && !self.has_seen_conflict
+            }
+            Fault::Unclear => is_overdue,
+            Fault::DamagedLog | Fault::Removed | Fault::Unmounted => false,
+        }
+    }
+}
+
+/// Returns `None` unless the cluster has committed the removal of `id`. An error is a reason to keep the files anyway.
+fn confirm_removal(
+    situation: &Situation,
+    list: &List,
+    history: &History,
+    id: u64,
+) -> Option<Result<(), &'static str>> {
+    let own_cluster = || situation.answers.running().filter(|(_, running)| history.is_in_cluster_of(running));
+    // The leader itself may not be listed.
+    let witnesses = own_cluster().filter(|(_, running)| running.leader != 0 && running.removed.contains(&id));
+    let has_same_list = witnesses.map(|(report, _)| report.list == Some(list.to_string())).max()?;
+
+    if own_cluster().any(|(_, running)| running.data == Data::Disputed) {
+        return Some(Err("the data of its cluster is disputed; run 'etcdctl diagnostic'"));
+    }
+    if !has_same_list {
+        return Some(Err("its cluster reports another list; give all members the same file"));
+    }
+    Some(Ok(()))
+}
+
+/// Decides for the only copy, which has this `problem`. Returns `None` if there is no rescue file.
+pub(super) fn salvage(situation: &Situation, problem: &str) -> Option<Action> {
+    let advice = match (situation.approval.as_ref()?, &situation.salvage) {
+        (_, None) => return Some(Action::PreviewSalvage),
+        (Ok(approval), Some(Ok(code))) if approval.code == *code => {
+            return Some(Action::Salvage(approval.clone()));
+        }
+        (Ok(_), Some(Ok(code))) => format!(
+            "A salvage builds new files from what is left and from the backup, and keeps the old ones. The field 'salvage' \
+             in its log says what would be lost. {}",
+            rescue::offer(code)
+        ),
+        (Err(error), Some(Ok(_))) => format!("It cannot use {error}"),
+        (_, Some(Err(_))) => {
+            "A salvage fails as the field 'salvage' in its log says, and is tried again each minute. You can \
+                              also run 'etcdutl salvage' beside this process"
+                .into()
+        }
+    };
+    Some(Action::Wait(format!("{problem}. No other member has the data. {advice}")))
+}

@@ -1,0 +1,122 @@
+//! Reads the files on which a member cannot run, and sets them aside. They are locked only while they move.
+
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use disk::{Disk, Lock, Open, OsDisk};
+use logging as log;
+use membership::start::{Fault, Files};
+use membership::{History, rejoin};
+use replica::Finding;
+use settings::Settings;
+
+/// Space for the first segments of a new log.
+const LOG_BYTES: u64 = 128 << 20;
+
+/// The files of a member, each with its inode, its length and the time of its last change.
+#[derive(PartialEq)]
+pub(super) struct Listing(BTreeMap<PathBuf, (u64, u64, Option<SystemTime>)>);
+
+impl Listing {
+    pub(super) fn of(config: &Settings) -> Listing {
+        let dirs = [config.member_dir(), config.snap_path(), config.wal_path()];
+        let entries = dirs.into_iter().flat_map(std::fs::read_dir).flatten().flatten();
+        let files = entries.filter_map(|entry| {
+            let file =
+                entry.metadata().ok().filter(|file| file.is_file() || entry.file_name() == wal::FENCE)?;
+            Some((entry.path(), (file.ino(), file.len(), file.modified().ok())))
+        });
+        Listing(files.collect())
+    }
+}
+
+/// Describes the files for the table. A doubt about their history weighs more than their damage.
+pub(super) fn inspect(config: &Settings, fault: Fault) -> Files {
+    let findings = super::database(&(Arc::new(OsDisk) as _), config).stored_findings().unwrap_or_default();
+    let is_doubted =
+        findings.iter().any(|finding| matches!(finding, Finding::FalseMembers | Finding::Disputed));
+    let history = read_history(config, fault);
+    match fault {
+        Fault::DamagedDatabase | Fault::DamagedLog | Fault::Outdated if is_doubted => {
+            Files::Unusable(Fault::Conflict, history)
+        }
+        _ => Files::Unusable(fault, history),
+    }
+}
+
+/// Reads what the files with this `fault` still tell. Changes nothing.
+pub fn read_history(config: &Settings, fault: Fault) -> History {
+    let database = super::database(&(Arc::new(OsDisk) as _), config);
+    let mut history = History::of_log(&wal::Wreck::read(&OsDisk, &config.wal_path()).unwrap_or_default());
+    history.beginning.origin = database.origin(&config.wal_path());
+    history.beginning.first_request = database.stored_history();
+
+    if fault == Fault::DamagedLog
+        && let Ok(Ok(stored)) = super::open_read_only(config).map(|backend| store::Inspection::of(&backend))
+    {
+        history.add_database(&stored, &config.name);
+    }
+    history
+}
+
+/// Says what is missing for a new database and log beside the old ones.
+pub(super) fn lack_of_space(config: &Settings) -> Option<String> {
+    let size = config.db_path().metadata().map_or(0, |file| file.len());
+    let needs = [(config.snap_path(), size + LOG_BYTES), (config.wal_path(), LOG_BYTES)];
+    let (dir, needed) =
+        needs.into_iter().find(|(dir, needed)| OsDisk.free_bytes(dir).is_ok_and(|free| free < *needed))?;
+    Some(format!(
+        "{} needs {} free beside the old files; make room, or give the member an empty volume",
+        dir.display(),
+        golang::size(needed)
+    ))
+}
+
+/// Moves the `judged` files of the removed member `id` away. Returns false if they are in use, or have changed.
+pub(super) fn set_aside(config: &Settings, judged: &Listing, id: u64) -> Result<bool, String> {
+    // A rescue locks the directory. A member locks its database, and the segments of its log.
+    let segments = judged.0.keys().filter(|path| path.extension().is_some_and(|kind| kind == "wal"));
+    let mut wanted = vec![
+        (config.member_dir(), Open::read(), Lock::Flock),
+        (config.db_path(), Open::write(), Lock::Flock),
+    ];
+    wanted.extend(segments.map(|path| (path.clone(), Open::write(), Lock::Ofd)));
+
+    let mut locked = Vec::new();
+    for (path, options, kind) in wanted {
+        // The database may be missing, and not every file system can lock a directory.
+        let Ok(file) = OsDisk.open(&path, options) else { continue };
+        if matches!(file.lock(kind), Ok(false)) {
+            return Ok(false);
+        }
+        locked.push(file);
+    }
+    if Listing::of(config) != *judged {
+        return Ok(false);
+    }
+
+    let data_dir = Path::new(&config.data_dir);
+    let kept = rejoin::set_aside(&OsDisk, data_dir, &config.wal_path(), id)
+        .map_err(|error| failed_move(config, &error))?;
+    log::warning!(
+        "this member is listed again, and joins without data; delete its old files when you no longer need them",
+        "old-files" = log::Value::text(data_dir.join(kept).display())
+    );
+    Ok(true)
+}
+
+/// Completes a move that a crash has interrupted, if there is one.
+pub fn finish_setting_aside(config: &Settings) -> Result<(), String> {
+    rejoin::finish(&OsDisk, Path::new(&config.data_dir), &config.wal_path())
+        .map_err(|error| failed_move(config, &error))
+}
+
+fn failed_move(config: &Settings, error: &std::io::Error) -> String {
+    format!(
+        "cannot set the old files in {} aside: {error}; check that directory, or move them by hand",
+        config.data_dir
+    )
+}

@@ -1,0 +1,394 @@
+//! The rounds of a member that does not serve yet: it asks the others, answers them, and does what its [`Table`] says.
+
+use std::collections::BTreeMap;
+use std::future::{pending, ready};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use grpc::http1::HttpHandler;
+use logging as log;
+use membership::start::{Action, CALLERS_MAX, Fault, NewCluster, Situation, Table};
+use membership::{List, Listed};
+use parking_lot::Mutex;
+use replica::{FirstStart, Ids};
+use settings::{ClusterState, Settings};
+use store::Member;
+use tokio::time::sleep;
+
+use super::objection::{self, BackupProbe};
+use super::rescue::{self, Preview};
+use super::unusable::{self, Listing};
+use super::{Error, StartError, join, new_cluster, old_peers, own_member};
+use crate::listeners::BoundListener;
+use crate::members_file::{self, Attempts};
+use crate::peer::client::Dialer;
+use crate::peer::identity;
+use crate::peer::rpc_client::Cluster;
+use crate::reports;
+use crate::standby::Standby;
+
+/// Pause before each round of questions. A cluster that lists this member calls it several times meanwhile.
+const ROUND_PAUSE: Duration = Duration::from_millis(500);
+/// Interval at which the member looks for a change of its files.
+const FILES_INTERVAL: Duration = Duration::from_millis(200);
+/// Interval at which a lasting reason to wait is logged again.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Why a member does not start at once.
+#[derive(Clone, Copy)]
+pub(super) enum Obstacle<'a> {
+    /// It has no log, and has this backup.
+    NoLog(&'a BackupProbe),
+    /// It has failed on the listed files with this error.
+    Unusable { fault: Fault, error: &'a str, files: &'a Listing },
+}
+
+/// How a wait ends.
+pub(super) enum Outcome {
+    /// The member must look at its files again.
+    Restart,
+    /// It creates its files. If it joins a cluster, that has these members.
+    FirstStart(FirstStart, Vec<Member>),
+}
+
+/// What a wait needs.
+pub(super) struct Wait<'a> {
+    pub config: &'a Settings,
+    pub obstacle: Obstacle<'a>,
+    pub dialer: &'a Dialer,
+    pub standby: &'a Standby,
+    pub peer_listeners: &'a [BoundListener],
+    /// Returns whether a volume was mounted, or a tool has changed the files.
+    pub have_files_changed: &'a dyn Fn() -> bool,
+}
+
+/// What the rounds share with the handler of the peer ports.
+#[derive(Default)]
+struct Shared {
+    situation: Mutex<Situation>,
+    /// See [`Situation::report`].
+    replace: Mutex<Option<u64>>,
+    /// The URLs of the members that have called since the last round.
+    callers: Mutex<BTreeMap<String, Vec<String>>>,
+}
+
+/// The state of a wait.
+struct Rounds<'a> {
+    wait: &'a Wait<'a>,
+    shared: &'a Shared,
+    table: Table,
+    begun: Instant,
+    restores: Attempts,
+    preview: Option<Preview>,
+    /// The last reason in the log, and its time.
+    logged: (String, Instant),
+}
+
+impl Wait<'_> {
+    /// Waits until the member may try to start.
+    pub(super) async fn run(&self) -> Result<Outcome, StartError> {
+        let config = self.config;
+        let files = match self.obstacle {
+            Obstacle::NoLog(_) => objection::files_without_log(config),
+            Obstacle::Unusable { fault, .. } => unusable::inspect(config, fault),
+        };
+        let shared = Arc::new(Shared::default());
+        *shared.situation.lock() = Situation {
+            name: config.name.clone(),
+            repairs: config.auto_repair,
+            files,
+            ..Situation::default()
+        };
+
+        let mut rounds = Rounds {
+            wait: self,
+            shared: &shared,
+            table: Table::new(membership::HOLD_MS),
+            begun: Instant::now(),
+            restores: Attempts::default(),
+            preview: None,
+            logged: (String::new(), Instant::now()),
+        };
+        let mut listed_max = 0;
+        loop {
+            let list = read_list(config).await;
+            let config = self.adopt(list, &mut listed_max, &shared)?;
+            // A backup that hangs must not keep this member from joining a cluster.
+            let update_objection = async {
+                match self.obstacle {
+                    Obstacle::NoLog(backup) => {
+                        objection::keep_updated(&config, &shared.situation, backup).await
+                    }
+                    Obstacle::Unusable { .. } => pending().await,
+                }
+            };
+            let outcome = tokio::select! {
+                outcome = rounds.run(&config) => outcome?,
+                never = update_objection => match never {},
+                never = self.standby.answer_peers(self.peer_listeners, peer_handler(shared.clone())) => match never {},
+            };
+            if let Some(outcome) = outcome {
+                return Ok(outcome);
+            }
+            log::info!("the members file has changed", "path" = &config.members_file);
+        }
+    }
+
+    /// Puts `list` into the situation, and returns the settings that it stands for. Earlier lists of this wait had up to
+    /// `listed_max` entries.
+    fn adopt(
+        &self,
+        list: Option<Result<List, String>>,
+        listed_max: &mut usize,
+        shared: &Shared,
+    ) -> Result<Settings, Error> {
+        let mut situation =
+            Situation { list, new_cluster: None, others: Vec::new(), ..shared.situation.lock().clone() };
+        let mut config = self.config.clone();
+        if let Some(list) = situation.own_list().cloned() {
+            config = members_file::implied(&config, Some(&list));
+            situation.others =
+                list.entries().iter().filter(|listed| listed.name != config.name).cloned().collect();
+        }
+
+        let is_listed = situation.list.is_none() || situation.own_list().is_some();
+        if is_listed && matches!(self.obstacle, Obstacle::NoLog(_)) {
+            let (initial, own_id) = new_cluster(&config)?;
+            let listed = |member: &Member| Listed {
+                name: member.name.trim().into(),
+                peer_urls: member.peer_urls.clone(),
+            };
+            situation.others = initial.iter().filter(|member| member.id != own_id).map(listed).collect();
+            situation.new_cluster = Some(NewCluster {
+                id: initial::cluster_id(&initial),
+                own: own_member(&initial, &config)?.clone(),
+            });
+            situation.objection = Some(objection::unchecked());
+
+            *listed_max = initial.len().max(*listed_max);
+            if initial.len() < *listed_max {
+                log::warning!(
+                    "the list has shrunk, and those who have left it may have data; this member founds no cluster until it is restarted"
+                );
+                config.initial_cluster_state = ClusterState::Existing;
+            }
+        }
+        *shared.situation.lock() = situation;
+        Ok(config)
+    }
+
+    async fn files_change(&self) {
+        while !(self.have_files_changed)() {
+            sleep(FILES_INTERVAL).await;
+        }
+    }
+}
+
+impl Rounds<'_> {
+    /// Returns `None` when the members file has changed.
+    async fn run(&mut self, config: &Settings) -> Result<Option<Outcome>, StartError> {
+        loop {
+            let situation = tokio::select! {
+                situation = self.look_around(config) => situation,
+                () = self.wait.files_change() => return Ok(Some(Outcome::Restart)),
+            };
+            if read_list(config).await != situation.list {
+                return Ok(None);
+            }
+
+            let action = self.table.decide(self.begun.elapsed().as_millis() as u64, &situation);
+            *self.shared.replace.lock() = match action {
+                Action::AskForReplacement { id, .. } => Some(id),
+                _ => None,
+            };
+            if let Some(outcome) = self.execute(config, &situation, action).await? {
+                return Ok(Some(outcome));
+            }
+        }
+    }
+
+    /// Asks the others, and reads the rescue file.
+    async fn look_around(&self, config: &Settings) -> Situation {
+        let approval = match config.rescue_file.is_empty() {
+            true => None,
+            false => Some(members_file::read_approval(config).await),
+        };
+        sleep(ROUND_PAUSE).await;
+
+        let own_urls = Vec::from_iter(config.advertise_peer_urls.iter().map(ToString::to_string));
+        let mut callers = std::mem::take(&mut *self.shared.callers.lock());
+        callers.extend(
+            self.table.running_callers().iter().map(|known| (known.name.clone(), known.peer_urls.clone())),
+        );
+        let callers = Vec::from_iter(
+            callers
+                .into_iter()
+                .map(|(name, urls)| Listed { name, peer_urls: identity::callable(&own_urls, urls) }),
+        );
+        let others = self.shared.situation.lock().others.clone();
+        let mut addresses =
+            Vec::from_iter(others.iter().chain(&callers).map(|asked| asked.peer_urls.clone()));
+        addresses.sort();
+        addresses.dedup();
+        let answers = reports::ask_any_release(self.wait.dialer, addresses).await;
+
+        let salvage = self.preview.as_ref().and_then(Preview::code);
+        let lacks_space = unusable::lack_of_space(config);
+        Situation { approval, callers, answers, salvage, lacks_space, ..self.shared.situation.lock().clone() }
+    }
+
+    /// Returns `None` if the wait goes on.
+    async fn execute(
+        &mut self,
+        config: &Settings,
+        situation: &Situation,
+        action: Action,
+    ) -> Result<Option<Outcome>, StartError> {
+        let reason = match action {
+            Action::Wait(reason) | Action::AskForReplacement { reason, .. } => reason,
+            Action::Exit(reason) => return Err(Error::Config(reason).into()),
+            Action::Restart => return Ok(Some(Outcome::Restart)),
+            Action::Bootstrap => {
+                let (initial, member) = new_cluster(config)?;
+                let ids = Ids { member, cluster: initial::cluster_id(&initial) };
+                return Ok(Some(Outcome::FirstStart(FirstStart::Create(ids, initial), Vec::new())));
+            }
+            Action::Join { cluster, id, members } => {
+                let joined = Cluster { id: cluster, members };
+                old_peers::refuse(&joined.members, config, self.wait.dialer).await?;
+                if join::is_compatible(&joined, id, config, self.wait.dialer).await {
+                    return Ok(Some(Outcome::FirstStart(
+                        FirstStart::Join(Ids { member: id, cluster }),
+                        joined.members,
+                    )));
+                }
+                "the cluster that lists this member has no version yet, or an incompatible one; run 'etcdctl diagnostic'. \
+                 If the others were restored, restore here too. To found a cluster with Go etcd or an earlier Balsa, start \
+                 once without --auto-bootstrap"
+                    .into()
+            }
+            Action::SetAside(id) => {
+                let Obstacle::Unusable { files, .. } = self.wait.obstacle else {
+                    unreachable!("only unusable files are set aside")
+                };
+                if unusable::set_aside(config, files, id)? {
+                    return Ok(Some(Outcome::Restart));
+                }
+                "another process uses its files, which it must set aside; stop that process".into()
+            }
+            Action::Restore(approval, timeline) => {
+                match rescue::restore(config, situation, approval, timeline, &mut self.restores).await {
+                    Ok(()) => return Ok(Some(Outcome::Restart)),
+                    Err(error) => error,
+                }
+            }
+            Action::PreviewSalvage => {
+                self.preview = None;
+                self.announce(
+                    "it finds out what a salvage would lose, which takes as long as a copy of the data"
+                        .into(),
+                );
+                self.preview = Some(Preview::make(config, situation).await);
+                return Ok(None);
+            }
+            Action::Salvage(approval) => {
+                self.wait.standby.set_reason("this member is salvaging its data");
+                self.preview = rescue::salvage(config, situation, &approval).await.err();
+                return Ok(self.preview.is_none().then_some(Outcome::Restart));
+            }
+        };
+        self.announce(reason);
+        Ok(None)
+    }
+
+    /// Tells the log and the probes why the member waits. Errors and previews can name keys, so only the log gets them.
+    fn announce(&mut self, reason: String) {
+        let (message, error) = match self.wait.obstacle {
+            Obstacle::NoLog(_) => ("this member has no data, and waits", ""),
+            Obstacle::Unusable { fault: Fault::Removed, .. } => ("this member was removed, and waits", ""),
+            Obstacle::Unusable { error, .. } => ("this member cannot use its data, and waits", error),
+        };
+        self.wait.standby.set_reason(&format!("{message}: {reason}"));
+        if self.logged.0 == reason && self.logged.1.elapsed() < REPEAT_INTERVAL {
+            return;
+        }
+
+        let data_dir = &self.wait.config.data_dir;
+        match (&self.preview, error) {
+            (Some(preview), _) => {
+                log::warning!(
+                    message,
+                    "data-dir" = data_dir,
+                    "error" = error.to_owned(),
+                    "salvage" = preview.text(),
+                    "reason" = &reason
+                );
+            }
+            (None, "") => log::warning!(message, "data-dir" = data_dir, "reason" = &reason),
+            (None, _) => {
+                log::warning!(message, "data-dir" = data_dir, "error" = error.to_owned(), "reason" = &reason)
+            }
+        }
+        self.logged = (reason, Instant::now());
+    }
+}
+
+async fn read_list(config: &Settings) -> Option<Result<List, String>> {
+    match config.members_file.is_empty() {
+        true => None,
+        false => Some(members_file::read(config).await),
+    }
+}
+
+/// Answers each request with the report, and notes who has called.
+fn peer_handler(shared: Arc<Shared>) -> HttpHandler {
+    Arc::new(move |request, _| {
+        if let Some((id, urls)) = identity::sender_of(request.headers()) {
+            let mut callers = shared.callers.lock();
+            if callers.len() < CALLERS_MAX {
+                callers.insert(format!("member {id}"), urls);
+            }
+        }
+
+        let replace = *shared.replace.lock();
+        let situation = shared.situation.lock();
+        let mut response = match (request.uri().path(), &situation.list) {
+            (reports::PATH, Some(_)) => reports::respond(&situation.report(replace)),
+            (reports::PATH, None) => grpc::page::not_found(),
+            _ => reports::respond_as_text(&situation.report(replace)),
+        };
+        // The next request may reach the running member.
+        response.headers_mut().insert(http::header::CONNECTION, http::HeaderValue::from_static("close"));
+        Box::pin(ready(response))
+    })
+}
+
+/// Keeps a member alive that has failed with `error`, until it should try to start again. `is_mounted` tells when
+/// [`Fault::Unmounted`] ends. Clients find closed ports meanwhile. Must be called inside a runtime.
+pub async fn until_usable(
+    config: &Settings,
+    fault: Fault,
+    error: &str,
+    is_mounted: impl Fn() -> bool,
+) -> Result<(), StartError> {
+    let mut files = Listing::of(config);
+    let standby = Standby::between_runs(config.clone(), &format!("this member waits: {}", fault.text()))?;
+    let mut config = config.clone();
+    crate::listeners::generate_certificates(&mut config)?;
+    let wait = Wait {
+        config: &config,
+        obstacle: Obstacle::Unusable { fault, error, files: &files },
+        dialer: &Dialer::new(&config)?,
+        standby: &standby,
+        peer_listeners: &crate::listeners::bind_peers(&config)?,
+        have_files_changed: &|| Listing::of(&config) != files || fault == Fault::Unmounted && is_mounted(),
+    };
+    wait.run().await?;
+
+    // A person may still be copying or deleting files.
+    while Listing::of(&config) != files {
+        files = Listing::of(&config);
+        sleep(members_file::INTERVAL).await;
+    }
+    Ok(())
+}
