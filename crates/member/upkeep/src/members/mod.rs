@@ -79,6 +79,7 @@ impl Members {
         let mut reconciler = Reconciler::new(membership::HOLD_MS);
         let mut asked = start;
         loop {
+            self.stop_for_salvage();
             let may_rest = asked.elapsed() < SETTLED_INTERVAL && self.wait.lock().is_none();
             let step = match self.read_list().await.map(|list| self.view(list)) {
                 Err(wait) => {
@@ -118,6 +119,17 @@ impl Members {
             if let Some(Err(error)) = engine.background().run(check).await {
                 return engine.failure().set("the data directory has changed", &error);
             }
+        }
+    }
+
+    /// The only member serves no key of wrong data, and nobody can repair it. It must release its files for a salvage.
+    fn stop_for_salvage(&self) {
+        let engine = &self.engine;
+        if engine.database().is_wrong() && engine.store().members().list.keys().eq([&engine.id()]) {
+            let error = format!("{}; {}", replica::Finding::Wrong, engine.remedy_for_damage());
+            engine
+                .failure()
+                .set("the only member has wrong data", &replica::DataDirError::DamagedDatabase(error));
         }
     }
 
