@@ -55,8 +55,7 @@ impl History {
     /// Returns what is left in a log. The caller adds the beginning.
     pub fn of_log(log: &wal::Wreck) -> History {
         let (id, cluster) = log.ids.map(|(id, cluster)| (id.0, cluster)).unzip();
-        let index = log.commit.min(log.last().0.0);
-        let committed = log.term_at(index).map_or((0, 0), |term| (term.0, index));
+        let committed = log.last_committed().map_or((0, 0), |(index, term)| (term.0, index.0));
         History { id, cluster, beginning: Beginning::default(), committed }
     }
 
@@ -82,6 +81,17 @@ impl History {
     pub fn compare(&self, answers: &Answers) -> Option<Relation> {
         let leaders = answers.leaders().filter(|leader| self.is_in_cluster_of(leader));
         leaders.map(|leader| self.compare_with(leader)).max()
+    }
+
+    /// Like [`History::compare`], but without a leader takes the member with the newest log, which may only be behind.
+    pub fn compare_with_newest(&self, answers: &Answers) -> Option<Relation> {
+        self.compare(answers).or_else(|| {
+            let members = answers
+                .running()
+                .map(|(_, running)| running)
+                .filter(|running| self.is_in_cluster_of(running));
+            Some(self.compare_with(members.max_by_key(|running| running.log_end)?).min(Relation::Behind))
+        })
     }
 
     fn compare_with(&self, leader: &Running) -> Relation {

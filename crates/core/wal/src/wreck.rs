@@ -154,6 +154,11 @@ impl Wreck {
         self.entries.last_key_value().map(|(index, place)| (Index(*index), place.term)).unwrap_or_default()
     }
 
+    /// Returns the last readable entry that is known to be committed.
+    pub fn last_committed(&self) -> Option<(Index, Term)> {
+        self.entries.range(..=self.commit).next_back().map(|(index, place)| (Index(*index), place.term))
+    }
+
     /// Returns the term of an entry, if it is readable.
     pub fn term_at(&self, index: u64) -> Option<Term> {
         self.entries.get(&index).map(|place| place.term)

@@ -4,7 +4,8 @@ use super::{Action, Fault, Situation, Table};
 use crate::{Data, History, List, Relation, rescue};
 
 const CONFLICT: &str = "it may have committed writes that the leader lacks, so it is neither repaired nor replaced. If the \
-                        others have the right data, keep a copy of its files, and give it an empty data directory";
+                        others have the right data, keep a copy of its files, and give it an empty data directory. \
+                        If this member has the right data, empty the others";
 
 impl Table {
     pub(super) fn for_unusable(
@@ -26,8 +27,7 @@ impl Table {
         match fault {
             Fault::Unmounted => return wait("mount it, and the member goes on"),
             Fault::Unclear => return wait("the error in its log says what to do"),
-            Fault::Conflict => return wait(CONFLICT),
-            Fault::DamagedDatabase | Fault::DamagedLog if situation.has_only_copy(list) => {
+            Fault::DamagedDatabase | Fault::DamagedLog | Fault::Conflict if situation.has_only_copy(list) => {
                 let by_hand = || {
                     wait(
                         "no other member has the data, so run 'etcdutl salvage' as the error in its log says",
@@ -35,6 +35,7 @@ impl Table {
                 };
                 return salvage(situation, fault.text()).unwrap_or_else(by_hand);
             }
+            Fault::Conflict => return wait(CONFLICT),
             _ if self.has_seen_conflict || relation == Some(Relation::Behind) => return wait(CONFLICT),
             Fault::DamagedDatabase | Fault::DamagedLog | Fault::Outdated | Fault::Removed => {}
         }
@@ -85,15 +86,15 @@ impl Table {
         // Go etcd does not report its leader.
         let has_cluster_changed = has_leader_changed || leader == 0 && is_overdue;
         match fault {
-            // A snapshot of the leader could overwrite the files.
+            // Any other member could become a leader whose snapshot overwrites the files.
             Fault::Outdated | Fault::Conflict if self.has_seen_conflict => {
-                newest.is_none() && has_cluster_changed
+                situation.own_list().is_some_and(|list| situation.has_only_copy(list))
             }
             // Only a leader wins a quarrel, and the next one may judge otherwise.
             Fault::Outdated | Fault::Conflict => has_cluster_changed,
-            Fault::DamagedDatabase => {
-                situation.repairs && newest.is_some() && has_cluster_changed && !self.has_seen_conflict
-            }
+            Fault::DamagedDatabase if !situation.repairs || self.has_seen_conflict => false,
+            // A leader that can replace this member has done so before the repair is overdue.
+            Fault::DamagedDatabase => newest.is_some() && (has_leader_changed || is_overdue),
             Fault::Unclear => is_overdue,
             Fault::DamagedLog | Fault::Removed | Fault::Unmounted => false,
         }

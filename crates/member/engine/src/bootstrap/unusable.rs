@@ -50,7 +50,15 @@ pub(super) fn inspect(config: &Settings, fault: Fault) -> Files {
 /// Reads what the files with this `fault` still tell. Changes nothing.
 pub fn read_history(config: &Settings, fault: Fault) -> History {
     let database = super::database(&(Arc::new(OsDisk) as _), config);
-    let mut history = History::of_log(&wal::Wreck::read(&OsDisk, &config.wal_path()).unwrap_or_default());
+    let log = wal::Wreck::read(&OsDisk, &config.wal_path()).inspect_err(|error| {
+        log::error!(
+            "cannot read the log; check its permissions, and restart the member",
+            "error" = error.to_string()
+        )
+    });
+    // Without its ids, the member is not replaced.
+    let Ok(log) = log else { return History::default() };
+    let mut history = History::of_log(&log);
     history.beginning.origin = database.origin(&config.wal_path());
     history.beginning.first_request = database.stored_history();
 

@@ -181,7 +181,7 @@ async fn replace_database(
     }
     check_history(&config, &dialer, history).await?;
     let survey = Survey::new(&dialer, &identity, &members).await;
-    let fetched = fetch(&config, &repair, &survey).await;
+    let fetched = fetch(&config, &repair, &survey, check_history(&config, &dialer, history)).await;
     if fetched.is_err() {
         survey.release().await;
     }
@@ -203,14 +203,20 @@ async fn check_history(
     const CONFLICT: &str = "this member may have committed writes that the leader lacks";
     let Some(history) = history else { return Ok(()) };
     let Ok(list) = members_file::read(config).await else { return Ok(()) };
-    match history.compare(&reports::ask_others(dialer, &list, &config.name).await) {
+    match history.compare_with_newest(&reports::ask_others(dialer, &list, &config.name).await) {
         Some(Relation::Conflicts) => Err((Obstacle::Hopeless, CONFLICT.into())),
         Some(Relation::Behind) => Err((Obstacle::NoCopy, CONFLICT.into())),
         Some(Relation::Continues) | None => Ok(()),
     }
 }
 
-async fn fetch(config: &Config, repair: &Repair<'_>, survey: &Survey<'_>) -> Result<CheckedCopy, StartError> {
+/// `recheck` runs once a quorum has answered, because its members may not have been up before.
+async fn fetch(
+    config: &Config,
+    repair: &Repair<'_>,
+    survey: &Survey<'_>,
+    recheck: impl Future<Output = Result<(), (Obstacle, StartError)>>,
+) -> Result<CheckedCopy, StartError> {
     const NO_QUORUM: &str = "no quorum of Balsa members responds with the same data";
     let comparison = survey.compare(None).await;
     survey.alert(&comparison).await;
@@ -219,6 +225,7 @@ async fn fetch(config: &Config, repair: &Repair<'_>, survey: &Survey<'_>) -> Res
     if !repair.accepts(index) {
         return Err("the other members have not applied all committed entries yet".into());
     }
+    recheck.await.map_err(|(_, error)| error)?;
     // The file of one member may have damage that only the check of its copy finds.
     let source = *agreed.sources.choose(&mut rand::rng()).ok_or(NO_QUORUM)?;
     log::info!("fetching a copy of the database", "remote-peer-id" = golang::hex(source), "index" = index.0);

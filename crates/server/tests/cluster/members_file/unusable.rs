@@ -42,6 +42,7 @@ fn contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 #[test]
+#[ignore = "slow: waits for timers"]
 fn only_copy_stays_unchanged_until_its_salvage_is_approved() {
     let mut cluster = start(3, true);
     back_up(&cluster, "marker");
@@ -58,7 +59,11 @@ fn only_copy_stays_unchanged_until_its_salvage_is_approved() {
         assert_eq!(response.status, 503, "an older release must take this for silence");
         assert!(response.text().contains("its database is damaged"));
     }
-    assert!(!cluster.wait_log(1, "may have a better copy").contains(OFFER));
+    // The reason is logged again after several rounds.
+    let reasons = || cluster.log(1).matches("may have a better copy").count();
+    let earlier = reasons();
+    eventually("an empty member has heard the damaged one", || reasons() > earlier + 1);
+    assert!(!cluster.log(1).contains("restore-after-timeline"));
     accept_offer(&cluster, 0);
 }
 

@@ -36,7 +36,7 @@ fn roll_forward(store: &mut Store, entries: &[Entry]) {
 }
 
 pub(super) fn missing_file(reason: &str) -> DataDirError {
-    DataDirError::Damaged(format!(
+    DataDirError::DamagedLog(format!(
         "the newest snapshot file (member/snap/*.snap) is missing or damaged, and {reason}: restore the file from a \
          backup, or restore the member from a database snapshot"
     ))
