@@ -36,7 +36,7 @@ pub(crate) fn open<'a>(
         // All replays use the same file.
         drop(replay);
         observer(Event::Comparing(base.number));
-        if let Some(rebuilt) = rebuild(archive, span, base, scratch, observer)
+        if let Some(rebuilt) = rebuild(archive, span, base, scratch, observer)?
             && let Err(problem) = digest.clone().and_then(|digest| compare(base, &digest, &rebuilt.digest))
         {
             observer(Event::ReplacedBase(&problem, rebuilt.older_base));
@@ -85,7 +85,7 @@ fn rebuild<'a>(
     base: &Base,
     scratch: &Scratch,
     observer: &mut dyn FnMut(Event<'_>),
-) -> Option<Rebuilt<'a>> {
+) -> Result<Option<Rebuilt<'a>>, Error> {
     // These replays may be discarded, so their results must not pass for those of the restore.
     let observer = &mut |event: Event<'_>| {
         if !matches!(event, Event::Diverged(..) | Event::Changed(..)) {
@@ -114,9 +114,11 @@ fn rebuild<'a>(
             Ok(Rebuilt { digest: replay.digest(older)?, replay, older_base: older.number })
         });
         match rebuilt {
-            Ok(rebuilt) => return Some(rebuilt),
+            Ok(rebuilt) => return Ok(Some(rebuilt)),
+            // An outage of the store must not change the result.
+            Err(error) if !error.is_of_one_object() => return Err(error),
             Err(error) => observer(Event::SkippedBase(&error)),
         }
     }
-    None
+    Ok(None)
 }

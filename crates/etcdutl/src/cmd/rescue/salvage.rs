@@ -223,7 +223,7 @@ impl Copies<'_> {
             // An outage must not cost keys that a dry run has promised.
             let may_pass =
                 error.downcast_ref::<backup::Error>().is_some_and(|error| !error.is_of_one_object());
-            if may_pass && verdict == Verdict::Lossy {
+            if may_pass {
                 return Err(format!(
                     "the backup cannot be used: {error}. To go on without it, add --backup-url="
                 )
