@@ -54,16 +54,18 @@ impl PinnedKeys {
             Ok(())
         });
         self.tx.advise_dont_need();
-        match scanned {
+        let hash = match scanned {
             Ok(()) if found < kept.len() => {
-                let error = Error::Damaged(format!("{} keys have no record", kept.len() - found));
-                self.reader.shared.note(&error);
-                Err(error)
+                Err(Error::Damaged(format!("{} keys have no record", kept.len() - found)))
             }
             Ok(()) => sequence.finish(self.revision).map(|()| Some(crc)),
             Err(Stop::Canceled) => Ok(None),
             Err(Stop::Failed(error)) => Err(error),
+        };
+        if let Some(error) = hash.as_ref().err().filter(|error| error.is_lost_record()) {
+            self.reader.shared.note(error);
         }
+        hash
     }
 }
 
