@@ -24,6 +24,7 @@ tls:
 
 auth:
   rootPasswordSecret: balsa-root
+  jwtSecret: balsa-jwt
 
 backup:
   # For a bucket, give its URL, and credentialsSecret instead of existingClaim.

@@ -10,10 +10,22 @@ clusterState: ""
 # The code for disaster recovery that the logs offer after the loss of most or all volumes.
 rescue: ""
 
+# A parent chart shares these values. image.registry and persistence.storageClass take precedence.
+global:
+  imageRegistry: ""
+  # These are added to imagePullSecrets.
+  imagePullSecrets: []
+  # This applies only to a new StatefulSet. defaultStorageClass is another name for it.
+  storageClass: ""
+
 image:
+  # This replaces the registry in the repository, if that has one.
+  registry: ""
   repository: balsa
   # The default is the appVersion of the chart.
   tag: ""
+  # A digest, such as sha256:1a2b..., replaces the tag.
+  digest: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
@@ -39,7 +51,7 @@ autoCompaction:
   # Set "0" if the client compacts the history itself, as kube-apiserver does.
   retention: 1h
 
-# Choose TLS before the first start.
+# Switching TLS on later takes a short outage. README.md shows how.
 tls:
   enabled: false
   # Secrets with the keys tls.crt, tls.key and ca.crt. With cert-manager, the defaults are NAME-server-tls and NAME-peer-tls.
@@ -55,10 +67,15 @@ tls:
     issuerRef: {}
     # The issuer of the peer certificate. The default is issuerRef.
     peerIssuerRef: {}
+    # Further names and addresses in the server certificate, such as those of a load balancer.
+    extraDnsNames: []
+    extraIpAddresses: []
 
 auth:
   # A Secret with the key "password". It enables authentication, but only at the first start of the cluster.
   rootPasswordSecret: ""
+  # A Secret with the key "key", from `openssl genrsa 2048`. Members sign tokens with it, which then outlive a restart.
+  jwtSecret: ""
 
 backup:
   # s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///backup. Each cluster needs its own URL.
@@ -66,7 +83,8 @@ backup:
   # A Secret with the key "key", from `etcdutl backup keygen`. Keep a copy outside of Kubernetes.
   keySecret: ""
   unencrypted: false
-  # A ReadWriteMany claim, which all pods mount at /backup.
+  # A ReadWriteMany claim, which all pods mount at /backup. Kubernetes usually does not apply fsGroup to such a volume,
+  # so make it writable for the user or group of podSecurityContext.
   existingClaim: ""
   # A Secret whose keys become environment variables, such as AWS_ACCESS_KEY_ID.
   credentialsSecret: ""
@@ -75,9 +93,16 @@ updateStrategy:
   # With OnDelete, a pod gets new settings only when you delete it.
   type: RollingUpdate
 # A replaced pod has a new address. A rollout waits until the old one has expired from DNS caches.
+# Before Kubernetes 1.34, this also delays the readiness probe, so give `helm template` your --kube-version.
 minReadySeconds: 30
 podDisruptionBudget:
   enabled: true
+
+# Fields that replace those in templates/_probes.tpl, such as {failureThreshold: 900}. {enabled: false} drops a probe.
+startupProbe: {}
+livenessProbe: {}
+# Rollouts rely on this probe to keep the quorum.
+readinessProbe: {}
 
 service:
   type: ClusterIP
@@ -123,11 +148,20 @@ securityContext:
   readOnlyRootFilesystem: true
   capabilities:
     drop: [ALL]
-# An existing account, for example with a cloud identity for the backup. Members do not use the Kubernetes API.
+# An account can give the backup a cloud identity. Members do not use the Kubernetes API.
+serviceAccount:
+  create: false
+  # The default for a created account is the name of the StatefulSet.
+  name: ""
+  annotations: {}
+# The same as serviceAccount.name.
 serviceAccountName: ""
 
 nameOverride: ""
 fullnameOverride: ""
+# All objects of the chart get these. The pods get the labels too.
+commonLabels: {}
+commonAnnotations: {}
 podLabels: {}
 podAnnotations: {}
 # Further flags of etcd, for example [--log-level=debug].
@@ -135,3 +169,5 @@ extraArgs: []
 extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []
+extraContainers: []
+extraInitContainers: []

@@ -7,6 +7,8 @@ tls:
     enabled: true
     issuerRef: {name: clients}
     peerIssuerRef: {name: peers, kind: ClusterIssuer}
+    extraDnsNames: ["*.example.com"]
+    extraIpAddresses: [192.0.2.1]
 metrics:
   podMonitor: {enabled: true, labels: {release: prometheus}}
   prometheusRule: {enabled: true, labels: {release: prometheus}}

@@ -1,7 +1,9 @@
 {{- define "balsa.container" -}}
 {{- $scheme := include "balsa.scheme" . }}
-{{- $url := printf "%s://$(POD_NAME).%s" $scheme (include "balsa.domain" .) -}}
-image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+{{- /* In a copy of these manifests in another namespace, the URL differs from the stored one, so the member waits. */}}
+{{- $domain := printf "%s-headless.$(POD_NAMESPACE).svc.%s" (include "balsa.fullname" .) .Values.clusterDomain }}
+{{- $url := printf "%s://$(POD_NAME).%s" $scheme $domain -}}
+image: {{ include "balsa.image" . | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 command: [/usr/local/bin/etcd]
 args:
@@ -21,7 +23,6 @@ args:
   {{- /* Helm would print a large number with an exponent. */}}
   - --auto-compaction-retention={{ toJson .Values.autoCompaction.retention | trimAll "\"" }}
   - --auto-repair
-  - --feature-gates=InitialCorruptCheck=true,CompactHashCheck=true
   {{- if .Values.tls.enabled }}
   - --cert-file=/etc/etcd/server/tls.crt
   - --key-file=/etc/etcd/server/tls.key
@@ -40,6 +41,9 @@ args:
   {{- if .Values.auth.rootPasswordSecret }}
   - --root-password-file=/etc/etcd/root/password
   {{- end }}
+  {{- if .Values.auth.jwtSecret }}
+  - --auth-token=jwt,priv-key=/etc/etcd/jwt/key,sign-method=RS256,ttl=10m
+  {{- end }}
   {{- if .Values.backup.url }}
   - {{ print "--backup-url=" .Values.backup.url | quote }}
   {{- if .Values.backup.unencrypted }}
@@ -56,6 +60,10 @@ env:
     valueFrom:
       fieldRef:
         fieldPath: metadata.name
+  - name: POD_NAMESPACE
+    valueFrom:
+      fieldRef:
+        fieldPath: metadata.namespace
   - name: ETCD_INITIAL_CLUSTER_STATE
     valueFrom:
       configMapKeyRef:
@@ -78,8 +86,11 @@ env:
         name: {{ quote . }}
         key: password
   {{- end }}
-  {{- with .Values.extraEnv }}
-  {{- toYaml . | nindent 2 }}
+  {{- /* Server-side apply rejects a variable that is defined twice. */}}
+  {{- range .Values.extraEnv }}
+  {{- if ne .name "POD_NAMESPACE" }}
+  {{- list . | toYaml | nindent 2 }}
+  {{- end }}
   {{- end }}
 {{- with .Values.backup.credentialsSecret }}
 envFrom:
@@ -90,24 +101,7 @@ ports:
   - {name: client, containerPort: 2379}
   - {name: peer, containerPort: 2380}
   - {name: metrics, containerPort: 2381}
-{{- /* Opening a large database may take up to ten minutes. */}}
-startupProbe:
-  httpGet: {path: /livez, port: metrics}
-  periodSeconds: 2
-  timeoutSeconds: 2
-  failureThreshold: 300
-{{- /* /livez needs no quorum, so the failure of other members never restarts this one. */}}
-livenessProbe:
-  httpGet: {path: /livez, port: metrics}
-  periodSeconds: 10
-  timeoutSeconds: 10
-  failureThreshold: 6
-{{- /* An election is shorter than three probes. */}}
-readinessProbe:
-  httpGet: {path: /readyz, port: metrics}
-  periodSeconds: 5
-  timeoutSeconds: 4
-  failureThreshold: 3
+{{- include "balsa.probes" . }}
 lifecycle:
   {{- /* The member keeps serving until the nodes have removed it from the client Service. */}}
   preStop:
@@ -128,6 +122,9 @@ volumeMounts:
   {{- end }}
   {{- if .Values.auth.rootPasswordSecret }}
   - {name: root-password, mountPath: /etc/etcd/root, readOnly: true}
+  {{- end }}
+  {{- if .Values.auth.jwtSecret }}
+  - {name: jwt-key, mountPath: /etc/etcd/jwt, readOnly: true}
   {{- end }}
   {{- if .Values.backup.keySecret }}
   - {name: backup-key, mountPath: /etc/etcd/backup, readOnly: true}

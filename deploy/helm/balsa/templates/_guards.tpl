@@ -32,10 +32,88 @@
 {{- define "balsa.checkPeerUrls" -}}
 {{- $old := include "balsa.liveMembers" . | splitList "\n" | first }}
 {{- $new := include "balsa.members" . | splitList "\n" | first }}
-{{- if and $old (ne $old $new) (not (has "--update-peer-urls" .Values.extraArgs)) }}
-  {{- fail (cat
+{{- $isIntended := or (has "--update-peer-urls" .Values.extraArgs) (has "--update-peer-urls=true" .Values.extraArgs) }}
+{{- if and $old (ne $old $new) (not $isIntended) }}
+  {{- fail (join "\n" (list
     (printf "This upgrade changes the peer URLs (%s becomes %s), so the members would lose each other." $old $new)
-    "Keep tls.enabled and clusterDomain as they are, or install a second release and move the data."
+    "Keep tls.enabled and clusterDomain as they are. If this is a copy of another cluster, give it its own backup.url."
+    "To change the URLs with a short outage, add --update-peer-urls to extraArgs, upgrade, and restart all pods at once:"
+    (print "  " (include "balsa.deletePodsCommand" .))
+  )) }}
+{{- end }}
+{{- end }}
+
+{{/*
+Refuses a change of the StatefulSet that Kubernetes would reject. Helm would apply the members file nevertheless, and
+the cluster would follow it.
+*/}}
+{{- define "balsa.checkImmutableFields" -}}
+{{- with (include "balsa.liveStatefulSet" . | fromJson).spec }}
+  {{- $name := include "balsa.fullname" $ }}
+  {{- $old := include "balsa.livePersistence" $ | fromYaml }}
+  {{- $new := $.Values.persistence }}
+  {{- if ne (empty $old) (not $new.enabled) }}
+    {{- fail (cat
+      (printf "persistence.enabled cannot change, so set it to %t." (not $new.enabled))
+      "To change it, install a second release, and move the data with a snapshot."
+    ) }}
+  {{- end }}
+
+  {{- $oldName := get .selector.matchLabels "app.kubernetes.io/name" }}
+  {{- if and $oldName (ne $oldName (include "balsa.name" $)) }}
+    {{- fail (printf "The Services would no longer find the pods of %s. Set nameOverride=%s." $name $oldName) }}
+  {{- end }}
+
+  {{- $changes := list }}
+  {{- if $old }}
+    {{- if ne (include "balsa.bytes" $old.size) (include "balsa.bytes" $new.size) }}
+      {{- $changes = append $changes (printf "persistence.size from %s to %s" $old.size $new.size) }}
+    {{- end }}
+    {{- $class := include "balsa.storageClass" $ }}
+    {{- if ne $old.storageClass $class }}
+      {{- $changes = append $changes (printf "persistence.storageClass from %q to %q" $old.storageClass $class) }}
+    {{- end }}
+    {{- if ne (toJson $old.accessModes) (toJson $new.accessModes) }}
+      {{- $changes = append $changes (printf "persistence.accessModes from %v to %v" $old.accessModes $new.accessModes) }}
+    {{- end }}
+  {{- end }}
+
+  {{- $selector := include "balsa.selectorLabels" $ | fromYaml | toJson }}
+  {{- if ne (toJson .selector.matchLabels) $selector }}
+    {{- $changes = append $changes (printf "its selector from %s to %s" (toJson .selector.matchLabels) $selector) }}
+  {{- end }}
+  {{- if ne .podManagementPolicy "Parallel" }}
+    {{- $changes = append $changes (printf "podManagementPolicy from %s to Parallel" .podManagementPolicy) }}
+  {{- end }}
+
+  {{- if $changes }}
+    {{- fail (join "\n" (list
+      (printf "The StatefulSet %s cannot change %s." $name (join ", or " $changes))
+      "If you forgot your values, pass them again, or add --reset-then-reuse-values."
+      "If you want the change, run this and upgrade again. Existing pods and claims stay as they are:"
+      (printf "  kubectl -n %s delete statefulset %s --cascade=orphan" $.Release.Namespace $name)
+    )) }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The number of bytes in a quantity. Kubernetes rewrites quantities, for example 1.5Gi as 1536Mi. */}}
+{{- define "balsa.bytes" -}}
+{{- $decimal := dict "m" 1e-3 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15 }}
+{{- $binary := dict "Ki" 0x1p10 "Mi" 0x1p20 "Gi" 0x1p30 "Ti" 0x1p40 "Pi" 0x1p50 }}
+{{- $unit := regexFind "[A-Za-z]*$" . }}
+{{- mulf (trimSuffix $unit .) (get (merge $decimal $binary) $unit | default 1) | printf "%.0f" }}
+{{- end }}
+
+{{/* Kubernetes may reject any new pod template, and the failed upgrade would still remove the members. */}}
+{{- define "balsa.checkShrink" -}}
+{{- $old := include "balsa.liveMemberCount" . | int }}
+{{- $new := include "balsa.memberCount" . | int }}
+{{- $live := include "balsa.liveStatefulSet" . | fromJson }}
+{{- if and $live (lt $new $old) (include "balsa.changesPods" .) }}
+  {{- fail (cat
+    (printf "This upgrade shrinks the cluster from %d to %d members, and also changes its pods." $old $new)
+    "If you forgot your values, pass them again, or add --reset-then-reuse-values. Otherwise, shrink in a separate upgrade."
   ) }}
 {{- end }}
 {{- end }}
@@ -46,7 +124,7 @@ is listed or ready. A removed member is not ready.
 */}}
 {{- define "balsa.checkQuorum" -}}
 {{- $name := include "balsa.fullname" . }}
-{{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- $live := include "balsa.liveStatefulSet" . | fromJson }}
 {{- $isPaused := eq (dig "spec" "replicas" 0 $live | int) 0 }}
 {{- $listed := include "balsa.liveMemberCount" . | int }}
 {{- $replicas := int .Values.replicaCount }}
@@ -56,7 +134,7 @@ is listed or ready. A removed member is not ready.
 {{- $stayingReady := 0 }}
 {{- $isLastReady := false }}
 {{- range $ordinal := until 7 }}
-  {{- $pod := lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" $name $ordinal) }}
+  {{- $pod := include "balsa.livePod" (list $ $ordinal) | fromJson }}
   {{- $isReady := eq (include "balsa.readiness" $pod) "True" }}
   {{- if or $isReady (lt $ordinal $listed) }}
     {{- $voters = add1 $voters }}
@@ -75,7 +153,7 @@ is listed or ready. A removed member is not ready.
     {{- fail (printf "The paused cluster has %d members. Resume it with that replicaCount before you shrink it." $listed) }}
   {{- end }}
   {{- $pods := max $listed (dig "spec" "replicas" 0 $live) }}
-  {{- $upgrade := printf "helm upgrade -n %s %s CHART --reuse-values" .Release.Namespace .Release.Name }}
+  {{- $upgrade := printf "helm upgrade -n %s %s CHART --reset-then-reuse-values" .Release.Namespace .Release.Name }}
   {{- $surplus := list }}
   {{- range untilStep $replicas (int $pods) 1 }}
     {{- $surplus = append $surplus (printf "pod/%s-%d" $name .) }}
@@ -90,8 +168,7 @@ is listed or ready. A removed member is not ready.
 {{- end }}
 
 {{- /* A rollout begins with the last pod, whatever the state of the others. Fewer than three voters never have a spare. */}}
-{{- $isChanged := ne (dig "metadata" "annotations" "checksum/pod" "" $live) (include "balsa.pod" . | sha256sum) }}
-{{- $stopsReadyPod := and $isChanged $isLastReady (eq .Values.updateStrategy.type "RollingUpdate") }}
+{{- $stopsReadyPod := and (include "balsa.changesPods" .) $isLastReady (eq .Values.updateStrategy.type "RollingUpdate") }}
 {{- if and $stopsReadyPod (ge $voters 3) (eq $stayingReady $quorum) }}
   {{- fail (cat
     (printf "This upgrade restarts pods while only %d of %d voters stay ready, which would lose the quorum." $stayingReady $voters)

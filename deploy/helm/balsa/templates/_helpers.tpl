@@ -1,3 +1,5 @@
+{{/* `helm upgrade --reuse-values` ignores values.yaml, so each value that is newer than 0.1.3 may be absent. */}}
+
 {{- define "balsa.name" -}}
 {{ .Values.nameOverride | default .Chart.Name }}
 {{- end }}
@@ -21,6 +23,69 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- end }}
 
+{{/* The metadata of an object, without its name. Takes a dict of "root" and, optionally, "labels" and "annotations". */}}
+{{- define "balsa.metadata" -}}
+{{- $values := .root.Values }}
+{{- $standard := include "balsa.labels" .root | fromYaml -}}
+namespace: {{ .root.Release.Namespace | quote }}
+labels:
+  {{- merge dict (.labels | default dict) $standard ($values.commonLabels | default dict) | toYaml | nindent 2 }}
+{{- with merge dict (.annotations | default dict) ($values.commonAnnotations | default dict) }}
+annotations:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end }}
+
+{{- define "balsa.image" -}}
+{{- $image := .Values.image }}
+{{- $repository := $image.repository }}
+{{- $registry := $image.registry | default (.Values.global).imageRegistry | default "" | trimSuffix "/" }}
+{{- if and $registry (not (hasPrefix (print $registry "/") $repository)) }}
+  {{- $path := regexReplaceAll "^(localhost|[^/]*[.:][^/]*)/" $repository "" }}
+  {{- $repository = print $registry "/" $path }}
+{{- end }}
+{{- $repository }}{{ with $image.digest }}@{{ . }}{{ else }}:{{ $image.tag | default $.Chart.AppVersion }}{{ end }}
+{{- end }}
+
+{{/* Parent charts list their pull secrets either as names or as objects. */}}
+{{- define "balsa.imagePullSecrets" -}}
+{{- $secrets := list }}
+{{- range $source := list .Values.imagePullSecrets (.Values.global).imagePullSecrets | compact }}
+  {{- range kindIs "slice" $source | ternary $source (list $source) }}
+    {{- $secrets = append $secrets (kindIs "string" . | ternary (dict "name" .) .) }}
+  {{- end }}
+{{- end }}
+{{- uniq $secrets | toJson }}
+{{- end }}
+
+{{- define "balsa.serviceAccountName" -}}
+{{- $name := (.Values.serviceAccount).name | default .Values.serviceAccountName }}
+{{- if $name }}{{ $name }}{{ else if (.Values.serviceAccount).create }}{{ include "balsa.fullname" . }}{{ end }}
+{{- end }}
+
+{{/* The class of a StatefulSet cannot change, so a global class applies only to a new one. */}}
+{{- define "balsa.storageClass" -}}
+{{- $global := (.Values.global).storageClass | default (.Values.global).defaultStorageClass | default "" }}
+{{- $live := include "balsa.livePersistence" . | fromYaml }}
+{{- if .Values.persistence.storageClass }}
+  {{- .Values.persistence.storageClass }}
+{{- else if and $global $live }}
+  {{- $live.storageClass }}
+{{- else }}
+  {{- $global }}
+{{- end }}
+{{- end }}
+
+{{/* Before 1.34, Kubernetes ignores minReadySeconds under the policy Parallel, so the readiness probe waits instead. */}}
+{{- define "balsa.readinessDelaySeconds" -}}
+{{ semverCompare "<1.34.0-0" .Capabilities.KubeVersion.Version | ternary (int .Values.minReadySeconds) 0 }}
+{{- end }}
+
+{{- define "balsa.deletePodsCommand" -}}
+{{- $selector := printf "app.kubernetes.io/name=%s,app.kubernetes.io/instance=%s" (include "balsa.name" .) .Release.Name -}}
+kubectl -n {{ .Release.Namespace }} delete pod -l {{ $selector }}
+{{- end }}
+
 {{- define "balsa.scheme" -}}
 {{ .Values.tls.enabled | ternary "https" "http" }}
 {{- end }}
@@ -39,13 +104,78 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 
 {{/* Without persistence, there are no volumes to wait for. */}}
 {{- define "balsa.clusterState" -}}
-{{ .Values.clusterState | default (or .Release.IsInstall (not .Values.persistence.enabled) | ternary "new" "existing") }}
+{{- if .Values.clusterState }}
+  {{- .Values.clusterState }}
+{{- else if or .Release.IsInstall (not .Values.persistence.enabled) (include "balsa.hasNeverStarted" .) -}}
+  new
+{{- else -}}
+  existing
+{{- end }}
 {{- end }}
 
-{{/* The members file that Kubernetes has now. It is empty in an installation and in `helm template`. */}}
+{{/* Not empty if the cluster may still bootstrap and has pods, but etcd has started in none, as with a wrong image. */}}
+{{- define "balsa.hasNeverStarted" -}}
+{{- if eq (include "balsa.liveConfigMap" . | fromJson | dig "data" "cluster-state" "") "new" }}
+  {{- $hasPods := false }}
+  {{- $hasStarted := false }}
+  {{- range $ordinal := until 7 }}
+    {{- with include "balsa.livePod" (list $ $ordinal) | fromJson }}
+      {{- $hasPods = true }}
+      {{- range dig "status" "containerStatuses" list . }}
+        {{- if and (eq .name "etcd") (or (.state).running (.state).terminated .lastState .restartCount) }}
+          {{- $hasStarted = true }}
+        {{- end }}
+      {{- end }}
+    {{- end }}
+  {{- end }}
+  {{- if and $hasPods (not $hasStarted) }}true{{ end }}
+{{- end }}
+{{- end }}
+
+{{/* Not empty if there are pods, and none is ready. */}}
+{{- define "balsa.isDown" -}}
+{{- $states := list }}
+{{- range $ordinal := until 7 }}
+  {{- with include "balsa.livePod" (list $ $ordinal) | fromJson }}
+    {{- $states = append $states (include "balsa.readiness" .) }}
+  {{- end }}
+{{- end }}
+{{- if and $states (not (has "True" $states)) }}true{{ end }}
+{{- end }}
+
+{{/* Not empty if the pod template differs from that of the live StatefulSet. */}}
+{{- define "balsa.changesPods" -}}
+{{- $old := include "balsa.liveStatefulSet" . | fromJson | dig "metadata" "annotations" "checksum/pod" "" }}
+{{- if ne $old (include "balsa.pod" . | sha256sum) }}true{{ end }}
+{{- end }}
+
+{{- define "balsa.liveStatefulSet" -}}
+{{ include "balsa.live" (list . "apps/v1" "StatefulSet" (include "balsa.fullname" .)) }}
+{{- end }}
+
+{{- define "balsa.liveConfigMap" -}}
+{{ include "balsa.live" (list . "v1" "ConfigMap" (printf "%s-members" (include "balsa.fullname" .))) }}
+{{- end }}
+
+{{/* Takes a list of the root context and an ordinal. */}}
+{{- define "balsa.livePod" -}}
+{{- $root := first . }}
+{{- include "balsa.live" (list $root "v1" "Pod" (printf "%s-%d" (include "balsa.fullname" $root) (last .))) }}
+{{- end }}
+
+{{/* The live claim template, in the form of the values under "persistence". */}}
+{{- define "balsa.livePersistence" -}}
+{{- range include "balsa.liveStatefulSet" . | fromJson | dig "spec" "volumeClaimTemplates" list }}
+{{- if eq .metadata.name "data" }}
+size: {{ .spec.resources.requests.storage | quote }}
+accessModes: {{ toJson .spec.accessModes }}
+storageClass: {{ hasKey .spec "storageClassName" | ternary (.spec.storageClassName | default "-") "" | quote }}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{- define "balsa.liveMembers" -}}
-{{- $name := printf "%s-members" (include "balsa.fullname" .) }}
-{{- lookup "v1" "ConfigMap" .Release.Namespace $name | dig "data" "members" "" | trim }}
+{{ include "balsa.liveConfigMap" . | fromJson | dig "data" "members" "" | trim }}
 {{- end }}
 
 {{- define "balsa.liveMemberCount" -}}

@@ -2,7 +2,8 @@
 {{- define "balsa.pod" -}}
 metadata:
   labels:
-    {{- merge (include "balsa.selectorLabels" . | fromYaml) .Values.podLabels | toYaml | nindent 4 }}
+    {{- $selector := include "balsa.selectorLabels" . | fromYaml }}
+    {{- merge $selector (.Values.podLabels | default dict) (.Values.commonLabels | default dict) | toYaml | nindent 4 }}
   {{- with .Values.podAnnotations }}
   annotations:
     {{- toYaml . | nindent 4 }}
@@ -12,7 +13,14 @@ spec:
   {{- /* The variables of a Service named etcd would begin with ETCD_, like those that set flags. */}}
   enableServiceLinks: false
   terminationGracePeriodSeconds: 60
-  {{- range $field := list "imagePullSecrets" "nodeSelector" "priorityClassName" "serviceAccountName" "tolerations" }}
+  {{- with include "balsa.imagePullSecrets" . | fromJsonArray }}
+  imagePullSecrets:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
+  {{- with include "balsa.serviceAccountName" . }}
+  serviceAccountName: {{ quote . }}
+  {{- end }}
+  {{- range $field := list "nodeSelector" "priorityClassName" "tolerations" }}
   {{- if get $.Values $field }}
   {{- pick $.Values $field | toYaml | nindent 2 }}
   {{- end }}
@@ -59,9 +67,16 @@ spec:
     {{- end }}
     {{- end }}
     {{- toYaml $context | nindent 4 }}
+  {{- with .Values.extraInitContainers }}
+  initContainers:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
   containers:
     - name: etcd
       {{- include "balsa.container" . | nindent 6 }}
+    {{- with .Values.extraContainers }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
   volumes:
     - name: members
       configMap:
@@ -85,6 +100,13 @@ spec:
       secret:
         secretName: {{ quote . }}
         items: [{key: password, path: password}]
+        defaultMode: 0440
+    {{- end }}
+    {{- with .Values.auth.jwtSecret }}
+    - name: jwt-key
+      secret:
+        secretName: {{ quote . }}
+        items: [{key: key, path: key}]
         defaultMode: 0440
     {{- end }}
     {{- with .Values.backup.keySecret }}

@@ -7,9 +7,7 @@ apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
   name: {{ $name }}-{{ $port }}
-  namespace: {{ $.Release.Namespace | quote }}
-  labels:
-    {{- include "balsa.labels" $ | nindent 4 }}
+  {{- include "balsa.metadata" (dict "root" $) | nindent 2 }}
 spec:
   secretName: {{ include "balsa.tlsSecret" (list $ $port) | quote }}
   {{- if eq $port "peer" }}
@@ -31,7 +29,14 @@ spec:
     - {{ $name }}.{{ $.Release.Namespace }}.svc
     - {{ $name }}.{{ $.Release.Namespace }}.svc.{{ $.Values.clusterDomain }}
     - localhost
-  ipAddresses: [127.0.0.1]
+    {{- range $.Values.tls.certManager.extraDnsNames }}
+    - {{ quote . }}
+    {{- end }}
+  ipAddresses:
+    - 127.0.0.1
+    {{- range $.Values.tls.certManager.extraIpAddresses }}
+    - {{ quote . }}
+    {{- end }}
     {{- end }}
 {{- end }}
 {{- end }}

@@ -2,9 +2,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ include "balsa.fullname" . }}-members
-  namespace: {{ .Release.Namespace | quote }}
-  labels:
-    {{- include "balsa.labels" . | nindent 4 }}
+  {{- include "balsa.metadata" (dict "root" $) | nindent 2 }}
 data:
   # Running members read these two files again, so a change restarts no pod.
   members: |

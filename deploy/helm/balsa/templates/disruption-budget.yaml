@@ -3,9 +3,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: {{ include "balsa.fullname" . }}
-  namespace: {{ .Release.Namespace | quote }}
-  labels:
-    {{- include "balsa.labels" . | nindent 4 }}
+  {{- include "balsa.metadata" (dict "root" $) | nindent 2 }}
 spec:
   # A drain may stop one member. maxUnavailable would count from the replicas, which can differ from the members.
   minAvailable: {{ sub (include "balsa.memberCount" .) 1 | max 0 }}

@@ -3,9 +3,7 @@ apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: {{ include "balsa.fullname" . }}
-  namespace: {{ .Release.Namespace | quote }}
-  labels:
-    {{- include "balsa.labels" . | nindent 4 }}
+  {{- include "balsa.metadata" (dict "root" $) | nindent 2 }}
 spec:
   podSelector:
     matchLabels:

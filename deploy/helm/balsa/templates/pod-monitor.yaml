@@ -3,12 +3,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
   name: {{ include "balsa.fullname" . }}
-  namespace: {{ .Release.Namespace | quote }}
-  labels:
-    {{- include "balsa.labels" . | nindent 4 }}
-    {{- with .Values.metrics.podMonitor.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+  {{- include "balsa.metadata" (dict "root" $ "labels" .Values.metrics.podMonitor.labels) | nindent 2 }}
 spec:
   selector:
     matchLabels:

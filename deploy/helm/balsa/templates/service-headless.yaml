@@ -3,9 +3,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "balsa.fullname" . }}-headless
-  namespace: {{ .Release.Namespace | quote }}
-  labels:
-    {{- include "balsa.labels" . | nindent 4 }}
+  {{- include "balsa.metadata" (dict "root" $) | nindent 2 }}
 spec:
   clusterIP: None
   # A member is not ready without a quorum, so the members must find each other before they are ready.

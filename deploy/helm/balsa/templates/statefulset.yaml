@@ -1,16 +1,17 @@
 {{- include "balsa.checkValues" . }}
-{{- include "balsa.checkPeerUrls" . }}
-{{- include "balsa.checkQuorum" . -}}
+{{- include "balsa.checkImmutableFields" . }}
+{{- if not (include "balsa.hasNeverStarted" .) }}
+  {{- include "balsa.checkPeerUrls" . }}
+  {{- include "balsa.checkQuorum" . }}
+  {{- include "balsa.checkShrink" . }}
+{{- end -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ include "balsa.fullname" . }}
-  namespace: {{ .Release.Namespace | quote }}
-  labels:
-    {{- include "balsa.labels" . | nindent 4 }}
-  annotations:
-    # Tells the next upgrade whether it restarts the pods.
-    checksum/pod: {{ include "balsa.pod" . | sha256sum | quote }}
+  {{- /* The checksum tells the next upgrade whether it restarts the pods. */}}
+  {{- $checksum := dict "checksum/pod" (include "balsa.pod" . | sha256sum) }}
+  {{- include "balsa.metadata" (dict "root" $ "annotations" $checksum) | nindent 2 }}
 spec:
   replicas: {{ int .Values.replicaCount }}
   serviceName: {{ include "balsa.fullname" . }}-headless
@@ -32,7 +33,7 @@ spec:
         name: data
       spec:
         accessModes: {{ toJson .Values.persistence.accessModes }}
-        {{- with .Values.persistence.storageClass }}
+        {{- with include "balsa.storageClass" . }}
         storageClassName: {{ eq . "-" | ternary "" . | quote }}
         {{- end }}
         resources:
