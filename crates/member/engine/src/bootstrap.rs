@@ -6,6 +6,7 @@ mod dns;
 mod emulation;
 mod env;
 pub mod join;
+pub mod moved;
 mod objection;
 mod old_peers;
 pub mod registry;
@@ -46,6 +47,8 @@ pub enum Error {
     Config(String),
     #[error("failed to join discovery cluster ({0})")]
     Discovery(#[from] registry::Error),
+    #[error("this member advertises {advertised}, but its data belongs to the member at {stored}")]
+    Moved { advertised: String, stored: String },
 }
 
 /// Permissions of directories that the member creates.
@@ -101,6 +104,8 @@ pub struct Files {
     disk: Arc<dyn Disk>,
     dir: DataDir,
     waits_for_lock: bool,
+    /// See [`crate::Hooks::is_move_accepted`].
+    pub(crate) is_move_accepted: bool,
 }
 
 /// Describes the files of a member.
@@ -117,7 +122,7 @@ pub fn data_dir(disk: &Arc<dyn Disk>, config: &Settings) -> DataDir {
 impl Files {
     /// Describes the files, without accessing the disk. See [`crate::Host::waits_for_lock`].
     pub fn new(disk: &Arc<dyn Disk>, config: &Settings, waits_for_lock: bool) -> Files {
-        Files { disk: disk.clone(), dir: data_dir(disk, config), waits_for_lock }
+        Files { disk: disk.clone(), dir: data_dir(disk, config), waits_for_lock, is_move_accepted: false }
     }
 
     /// Returns whether the member has been started before.
@@ -177,7 +182,9 @@ impl Files {
         let (start, remotes) = match outcome {
             Outcome::FirstStart(start, remotes) if !self.exist() => (start, remotes),
             // A volume was mounted, or a backup restored.
-            Outcome::FirstStart(..) | Outcome::Restart => return Ok(self.restart(config, dialer).await?),
+            Outcome::FirstStart(..) | Outcome::Restart | Outcome::MoveAccepted => {
+                return Ok(self.restart(config, dialer).await?);
+            }
         };
         prepare_dirs(&self.disk, config)?;
         Ok(emulation::follow_peers(self.create_as(config, start, remotes)?, config, dialer).await?)
@@ -242,6 +249,10 @@ impl Files {
             names_release: config.emulated_release().is_some(),
         };
         let judged = self.dir.begin_restart(&env, options)?;
+        if !self.is_move_accepted {
+            let (id, members) = judged.latest_members();
+            moved::check(config, id, &members, dialer)?;
+        }
         if let Some(store) = judged.switched_store() {
             emulation::check_switch(store, config, dialer).await?;
         }

@@ -84,7 +84,8 @@ impl Life {
 
         let pinned = Arc::new(PinnedDisk::default());
         let disk: Arc<dyn Disk> = pinned.clone();
-        let files = Files::new(&disk, &config, host.waits_for_lock);
+        let mut files = Files::new(&disk, &config, host.waits_for_lock);
+        files.is_move_accepted = hooks.is_move_accepted;
         let is_restart = files.exist();
         if is_restart {
             pin_directories(&pinned, &config);

@@ -27,6 +27,7 @@ pub async fn start(
             on_token_change: Arc::new(move |change| observer.observe(change)),
             holds_log: upkeep.holds_log(),
             backup_has_history: Upkeep::backup_probe(&config),
+            is_move_accepted: supervisor.is_move_accepted(),
         };
         let on_bound = || tracer = Tracer::start(&config.tracing);
         let mut life = Life::start(config.clone(), host, hooks, on_bound).await?;

@@ -1,5 +1,6 @@
 //! Real members that follow a `--members-file`. deploy/helm/events has the same events under Kubernetes.
 
+mod moved;
 mod unusable;
 
 use std::fs;

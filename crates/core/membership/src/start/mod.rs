@@ -3,8 +3,9 @@
 //! | its files | it sees | it does |
 //! |---|---|---|
 //! | unusable | that the cause may have gone, as with a new leader | starts again, which includes `--auto-repair` |
+//! | of other peer URLs | that its cluster has stored the new ones, or `--update-peer-urls` and a list with them | starts |
 //! | any | a members file that is unusable or omits it | waits |
-//! | of a conflicting history, not mounted, or unclear | anything | waits |
+//! | of a conflicting history or other peer URLs, not mounted, or unclear | anything | waits |
 //! | damaged, outdated or removed | that its cluster has committed its removal | sets them aside, and is then empty |
 //! | damaged or outdated | a leader of its cluster that continues its history | asks to be replaced |
 //! | without a log | a cluster that lists it, and in which it has never run | joins |
@@ -40,6 +41,8 @@ pub enum Action {
     Exit(String),
     /// Tries its files again.
     Restart,
+    /// Starts under its new peer URLs, at which its cluster has called it.
+    AcceptMove,
     /// Creates the [`NewCluster`].
     Bootstrap,
     /// Joins the `cluster` of these `members` as `id`.
@@ -133,7 +136,7 @@ impl Table {
                 .is_some_and(|list| rescue::not_empty(&situation.name, list, answers).is_none())
         };
         match action {
-            Action::Wait(_) | Action::Restart | Action::PreviewSalvage => {}
+            Action::Wait(_) | Action::Restart | Action::AcceptMove | Action::PreviewSalvage => {}
             Action::Exit(_) => assert!(situation.list.is_none(), "a member with a members file exits"),
             Action::Bootstrap | Action::Join { .. } => {
                 assert!(!matches!(files, Files::Unusable(..)), "unusable files count as empty");

@@ -32,6 +32,8 @@ pub enum Fault {
     Conflict,
     /// The volume that should have them is not mounted.
     Unmounted,
+    /// They belong to a member with other peer URLs, and may be a copy.
+    Moved,
     /// Only a person can tell what is wrong, as after an interrupted rescue.
     Unclear,
 }
@@ -41,7 +43,7 @@ impl Fault {
     pub(super) fn is_replaceable(self) -> bool {
         match self {
             Fault::DamagedDatabase | Fault::DamagedLog | Fault::Outdated | Fault::Removed => true,
-            Fault::Conflict | Fault::Unmounted | Fault::Unclear => false,
+            Fault::Conflict | Fault::Unmounted | Fault::Moved | Fault::Unclear => false,
         }
     }
 
@@ -54,6 +56,7 @@ impl Fault {
             Fault::Removed => "it was removed from its cluster",
             Fault::Conflict => "its history conflicts with that of the other members",
             Fault::Unmounted => "its volume is not mounted",
+            Fault::Moved => "its peer URLs differ from those in its data",
             Fault::Unclear => "a check has refused its files",
         }
     }
@@ -99,6 +102,10 @@ pub struct Restorable {
 pub struct Situation {
     /// `--name`
     pub name: String,
+    /// `--initial-advertise-peer-urls`
+    pub peer_urls: Vec<String>,
+    /// `--update-peer-urls`
+    pub updates_peer_urls: bool,
     /// `--auto-repair`
     pub repairs: bool,
     /// What the member has.

@@ -225,3 +225,23 @@ fn only_copy_is_salvaged_after_the_approval_of_its_preview() {
         expect(&situation, "Salvage(Approval");
     }
 }
+
+#[test]
+fn moved_member_needs_the_word_of_its_cluster_or_the_flag_and_the_list() {
+    for (at, updates_peer_urls, answer, expected) in [
+        (1, false, silent(), "may be a copy"),
+        (1, true, silent(), "Restart"),
+        (8, true, silent(), "list its new URLs"),
+        (1, false, leader(|_| ()), "AcceptMove"),
+        (8, false, leader(|_| ()), "may be a copy"),
+    ] {
+        expect(
+            &Situation {
+                peer_urls: urls(at),
+                updates_peer_urls,
+                ..situation(unusable(Fault::Moved), &[answer])
+            },
+            expected,
+        );
+    }
+}

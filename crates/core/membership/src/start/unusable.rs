@@ -6,6 +6,9 @@ use crate::{Data, History, List, Relation, rescue};
 const CONFLICT: &str = "it may have committed writes that the leader lacks, so it is neither repaired nor replaced. If the \
                         others have the right data, keep a copy of its files, and give it an empty data directory. \
                         If this member has the right data, empty the others";
+const MOVED: &str = "it calls no member and writes no backup, because it may be a copy. Give a copy its own backup URL \
+                     first. Then, as after a change of the addresses or of TLS, list the new URLs, and restart all members \
+                     together with --update-peer-urls. If the change was a mistake, take it back";
 
 impl Table {
     pub(super) fn for_unusable(
@@ -21,11 +24,18 @@ impl Table {
         if self.may_have_healed(now_ms, situation, fault) {
             return Action::Restart;
         }
+        if fault == Fault::Moved && is_move_stored(situation, history) {
+            return Action::AcceptMove;
+        }
         let Some(list) = situation.own_list() else { return Action::Wait(situation.explain_list()) };
 
         let wait = |advice: &str| Action::Wait(format!("{}; {advice}", fault.text()));
         match fault {
             Fault::Unmounted => return wait("mount it, and the member goes on"),
+            Fault::Moved if situation.updates_peer_urls => {
+                return wait("list its new URLs in the members file, and --update-peer-urls takes effect");
+            }
+            Fault::Moved => return wait(MOVED),
             Fault::Unclear => return wait("the error in its log says what to do"),
             Fault::DamagedDatabase | Fault::DamagedLog | Fault::Conflict if situation.has_only_copy(list) => {
                 let by_hand = || {
@@ -96,9 +106,27 @@ impl Table {
             // A leader that can replace this member has done so before the repair is overdue.
             Fault::DamagedDatabase => newest.is_some() && (has_leader_changed || is_overdue),
             Fault::Unclear => is_overdue,
+            // A name that did not resolve may have the stored address.
+            Fault::Moved => is_overdue || situation.updates_peer_urls && is_move_listed(situation),
             Fault::DamagedLog | Fault::Removed | Fault::Unmounted => false,
         }
     }
+}
+
+fn is_move_listed(situation: &Situation) -> bool {
+    let mut entries = situation.own_list().into_iter().flat_map(List::entries);
+    entries.any(|listed| {
+        listed.name == situation.name && initial::same_urls(&listed.peer_urls, &situation.peer_urls)
+    })
+}
+
+/// Returns whether `etcdctl member update` has moved the member while it was down.
+fn is_move_stored(situation: &Situation, history: &History) -> bool {
+    let own_cluster = situation.answers.running().filter(|(_, running)| history.is_in_cluster_of(running));
+    let mut members = own_cluster.flat_map(|(_, running)| &running.members);
+    members.any(|member| {
+        Some(member.id) == history.id && initial::same_urls(&member.peer_urls, &situation.peer_urls)
+    })
 }
 
 /// Returns `None` unless the cluster has committed the removal of `id`. An error is a reason to keep the files anyway.

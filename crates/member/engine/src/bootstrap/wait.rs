@@ -44,9 +44,11 @@ pub(super) enum Obstacle<'a> {
 }
 
 /// How a wait ends.
-pub(super) enum Outcome {
+pub enum Outcome {
     /// The member must look at its files again.
     Restart,
+    /// Likewise, and its cluster has confirmed its new peer URLs.
+    MoveAccepted,
     /// It creates its files. If it joins a cluster, that has these members.
     FirstStart(FirstStart, Vec<Member>),
 }
@@ -95,6 +97,8 @@ impl Wait<'_> {
         let shared = Arc::new(Shared::default());
         *shared.situation.lock() = Situation {
             name: config.name.clone(),
+            peer_urls: config.advertise_peer_urls.iter().map(ToString::to_string).collect(),
+            updates_peer_urls: config.update_peer_urls,
             repairs: config.auto_repair,
             files,
             ..Situation::default()
@@ -149,6 +153,11 @@ impl Wait<'_> {
             config = members_file::implied(&config, Some(&list));
             situation.others =
                 list.entries().iter().filter(|listed| listed.name != config.name).cloned().collect();
+        }
+
+        if matches!(self.obstacle, Obstacle::Unusable { fault: Fault::Moved, .. }) {
+            // The list of a copy may be that of its original.
+            situation.others.clear();
         }
 
         let is_listed = situation.list.is_none() || situation.own_list().is_some();
@@ -215,7 +224,7 @@ impl Rounds<'_> {
         };
         sleep(ROUND_PAUSE).await;
 
-        let own_urls = Vec::from_iter(config.advertise_peer_urls.iter().map(ToString::to_string));
+        let own_urls = self.shared.situation.lock().peer_urls.clone();
         let mut callers = std::mem::take(&mut *self.shared.callers.lock());
         callers.extend(
             self.table.running_callers().iter().map(|known| (known.name.clone(), known.peer_urls.clone())),
@@ -248,6 +257,7 @@ impl Rounds<'_> {
             Action::Wait(reason) | Action::AskForReplacement { reason, .. } => reason,
             Action::Exit(reason) => return Err(Error::Config(reason).into()),
             Action::Restart => return Ok(Some(Outcome::Restart)),
+            Action::AcceptMove => return Ok(Some(Outcome::MoveAccepted)),
             Action::Bootstrap => {
                 let (initial, member) = new_cluster(config)?;
                 let ids = Ids { member, cluster: initial::cluster_id(&initial) };
@@ -370,7 +380,7 @@ pub async fn until_usable(
     fault: Fault,
     error: &str,
     is_mounted: impl Fn() -> bool,
-) -> Result<(), StartError> {
+) -> Result<Outcome, StartError> {
     let mut files = Listing::of(config);
     let standby = Standby::between_runs(config.clone(), &format!("this member waits: {}", fault.text()))?;
     let mut config = config.clone();
@@ -383,12 +393,12 @@ pub async fn until_usable(
         peer_listeners: &crate::listeners::bind_peers(&config)?,
         have_files_changed: &|| Listing::of(&config) != files || fault == Fault::Unmounted && is_mounted(),
     };
-    wait.run().await?;
+    let outcome = wait.run().await?;
 
     // A person may still be copying or deleting files.
     while Listing::of(&config) != files {
         files = Listing::of(&config);
         sleep(members_file::INTERVAL).await;
     }
-    Ok(())
+    Ok(outcome)
 }

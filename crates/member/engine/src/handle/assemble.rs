@@ -56,6 +56,8 @@ pub struct Hooks {
     pub holds_log: bool,
     /// Returns whether the backup has data, or why that is unknown. Blocks.
     pub backup_has_history: crate::bootstrap::BackupProbe,
+    /// Whether the cluster has confirmed the advertised peer URLs, although the files have others.
+    pub is_move_accepted: bool,
 }
 
 /// What exists before the threads of a member start.

@@ -14,6 +14,7 @@ use store::{Member, Members};
 #[derive(Default)]
 pub struct Addresses {
     pub(super) is_enabled: bool,
+    pub(super) has_moved: bool,
     /// The stored URLs of all members, if this one has moved.
     former: Vec<String>,
     /// From `--initial-cluster`, by name.
@@ -37,7 +38,13 @@ impl Addresses {
             config.update_peer_urls && members.list.get(&id).is_some_and(|own| !is_own(&own.peer_urls));
         let former =
             members.list.values().filter(|_| has_moved).flat_map(|member| member.peer_urls.clone()).collect();
-        Addresses { is_enabled: config.update_peer_urls, former, listed, claimed: Mutex::default() }
+        Addresses {
+            is_enabled: config.update_peer_urls,
+            has_moved,
+            former,
+            listed,
+            claimed: Mutex::default(),
+        }
     }
 
     /// Returns the URLs to try in turn.

@@ -68,6 +68,8 @@ const IDLE_MAX: usize = 1024;
 /// Limit on the handshakes of a burst of requests. Each costs the other member milliseconds of CPU. A concurrency limit
 /// would open too few connections on a link with a high latency.
 const BURST_OPENINGS_PER_SECOND: u32 = 200;
+/// Limit on the URLs that lists and peers add to a restricted dialer.
+const PERMITTED_MAX: usize = 1024;
 /// A firewall may have forgotten a connection that was idle for longer.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -83,6 +85,8 @@ pub struct Dialer {
     idle: Arc<Pool<Body>>,
     /// The hosts, with their ports, to which the last attempt to connect has failed.
     unreachable: Arc<Mutex<BTreeSet<String>>>,
+    /// The only URLs that may be called, after [`Dialer::restrict_to`].
+    permitted: Arc<Mutex<Option<BTreeSet<String>>>>,
 }
 
 /// TLS settings for connections to peers. Without certificate files, the certificate authorities of the system are
@@ -129,7 +133,20 @@ impl Dialer {
             read_timeout: config.raft_read_timeout,
             idle: Arc::new(Pool::new(IDLE_MAX, IDLE_TIMEOUT)),
             unreachable: Arc::default(),
+            permitted: Arc::default(),
         })
+    }
+
+    /// Lets this dialer and its clones call no other URLs than these.
+    pub(crate) fn restrict_to(&self, urls: impl IntoIterator<Item = String>) {
+        *self.permitted.lock() = Some(urls.into_iter().collect());
+    }
+
+    /// Adds URLs to those of [`Dialer::restrict_to`].
+    pub fn permit(&self, urls: &[String]) {
+        if let Some(permitted) = &mut *self.permitted.lock() {
+            permitted.extend(urls.iter().take(PERMITTED_MAX.saturating_sub(permitted.len())).cloned());
+        }
     }
 
     /// Returns a dialer for requests that come by the thousand. It has connections of its own, and opens them gradually.
@@ -155,6 +172,11 @@ impl Dialer {
         url: &str,
         send_timeout: Option<Duration>,
     ) -> Result<(Box<dyn Stream>, Host), Error> {
+        if self.permitted.lock().as_ref().is_some_and(|permitted| !permitted.contains(url)) {
+            return Err(Error::Url(format!(
+                "with --update-peer-urls, {url} is not called, because the members file omits it"
+            )));
+        }
         let url = Url::parse(url).map_err(Error::Url)?;
         if url.is_socket_file() {
             // Peers do not use TLS on Unix sockets, even with the scheme `unixs`.

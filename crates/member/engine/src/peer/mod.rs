@@ -205,9 +205,15 @@ impl Peers {
             && addresses.is_enabled
             && peer.reached_at().is_none_or(|url| urls.contains(&url))
         {
+            self.dialer().permit(&urls);
             addresses.claim(member.id, urls);
             peer.set_urls(&addresses.of(member), self.identity().id);
         }
+    }
+
+    /// Returns whether this member has started under new peer URLs, with `--update-peer-urls`.
+    pub fn has_moved(&self) -> bool {
+        self.0.deps.addresses.has_moved
     }
 
     /// Returns the URLs that a peer advertises, if it responds at one of them.

@@ -31,12 +31,17 @@ pub struct MemberSource<'a> {
     pub comparison: u64,
     /// The [`replica::Standing::generation`] of the copy.
     pub generation: u64,
+    /// A member that has moved may be a copy. A timeline that ends before this index may then be that of its original.
+    own_index_min: u64,
 }
 
 impl<'a> MemberSource<'a> {
     pub fn new(backup: &'a Backup, remote: &'a Remote) -> MemberSource<'a> {
         let tail = wal::Tail::new(backup.engine.config().wal_path());
-        MemberSource { engine: &backup.engine, backup, remote, tail, comparison: 0, generation: 0 }
+        let engine = &*backup.engine;
+        let may_be_copy = engine.peers().has_moved() && !engine.config().members_file.is_empty();
+        let own_index_min = if may_be_copy { engine.applied().index() } else { 0 };
+        MemberSource { engine, own_index_min, backup, remote, tail, comparison: 0, generation: 0 }
     }
     /// Waits for a request to the member, until the backup is canceled.
     pub fn wait<T>(&self, request: impl Future<Output = Result<T, Status>>) -> Result<T, Error> {
@@ -128,7 +133,10 @@ impl Source for MemberSource<'_> {
     }
 
     /// Before the switch to Balsa, an older Go etcd may have executed a txn that a restore would refuse.
-    fn is_replayable_after(&mut self, mut index: u64) -> Result<bool, Error> {
+    fn may_continue_after(&mut self, mut index: u64) -> Result<bool, Error> {
+        if index < self.own_index_min {
+            return Ok(false);
+        }
         let switch = self.engine.database().last_switch();
         let switch = switch.map_err(|error| Error::Failed(format!("{error}; check the data directory")))?;
         let now = self.mark()?;

@@ -165,6 +165,8 @@ async fn replace_database(
     };
     let initial = bootstrap::initial_members(&config).unwrap_or_default();
     let logged = repair.members();
+    bootstrap::moved::check(&config, repair.ids.member, &logged, &dialer)
+        .map_err(|error| (Obstacle::Hopeless, error.into()))?;
     // After a rescue, the settings still name the members that it has removed.
     let is_alone = logged.list.keys().eq([&repair.ids.member]);
     let initial = initial.into_iter().filter(|member| member.name != config.name && !is_alone);

@@ -139,6 +139,7 @@ impl Members {
         let before = std::mem::replace(&mut *self.list.lock(), read.clone().ok());
         let list = read.map_err(|error| self.own_problem(Cause::BadFile(error)))?;
         if before.as_ref() != Some(&list) {
+            list.entries().iter().for_each(|listed| self.engine.peers().dialer().permit(&listed.peer_urls));
             log::info!("read the members file", "members" = list.to_string());
         }
         Ok(list)

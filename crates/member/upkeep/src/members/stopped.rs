@@ -38,6 +38,7 @@ pub struct Supervisor {
     has_failed: bool,
     /// Whether damaged files get another start before they count as unusable.
     may_retry: bool,
+    is_move_accepted: bool,
 }
 
 impl Supervisor {
@@ -52,6 +53,11 @@ impl Supervisor {
     pub async fn wait_needed(&self) {
         // `self` owns the sender, so the wait cannot fail.
         let _ = self.task.subscribe().wait_for(Option::is_some).await;
+    }
+
+    /// See [`engine::Hooks::is_move_accepted`].
+    pub fn is_move_accepted(&self) -> bool {
+        self.is_move_accepted
     }
 
     /// Notes the end of a run that has `served` clients for this time.
@@ -76,6 +82,9 @@ impl Supervisor {
     pub fn outlives_error(&mut self, config: &Settings, error: &StartError) -> bool {
         let of_files = match error.downcast_ref() {
             Some(bootstrap::Error::DataDir(error)) => Some(error),
+            Some(bootstrap::Error::Moved { .. }) => {
+                return self.plan_wait(config, Some(Fault::Moved), error.to_string());
+            }
             _ => error.downcast_ref(),
         };
         let fault = match of_files {
@@ -99,14 +108,15 @@ impl Supervisor {
 
     /// Does the pending task, or finishes one that a crash has interrupted. Returns false if there was none, so that
     /// what is known about the files still holds.
-    pub async fn run(&self, config: &Settings) -> Result<bool, StartError> {
+    pub async fn run(&mut self, config: &Settings) -> Result<bool, StartError> {
         if config.members_file.is_empty() {
             return Ok(false);
         }
         let mut has_worked = false;
         let mut task = self.task.send_replace(None);
         if let Some(Task::Wait(fault, error)) = &task {
-            wait::until_usable(config, *fault, error, || true).await?;
+            let outcome = wait::until_usable(config, *fault, error, || true).await?;
+            self.is_move_accepted = matches!(outcome, wait::Outcome::MoveAccepted);
         }
         while let Some(point) = missing_volume(config) {
             let error = format!(

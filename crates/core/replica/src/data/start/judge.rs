@@ -8,7 +8,7 @@ use super::log::ReadLog;
 use super::{
     DataDir, DataDirError, Ids, RestartOptions, Result, StartEnv, consistent_index, damage, etcd_3_5,
 };
-use crate::data::admission::{Record, same_roles};
+use crate::data::admission::{Record, conf_changes, same_roles};
 
 /// The files of a member that may start.
 pub struct Judged {
@@ -140,6 +140,14 @@ impl Judged {
     /// Returns the store, if this is the first start on the data of Go etcd.
     pub fn switched_store(&self) -> Option<&Store> {
         self.store.as_ref().filter(|_| self.is_switch)
+    }
+
+    /// Returns the id of the member, and the members after the last entry of its log.
+    pub fn latest_members(&self) -> (u64, Members) {
+        let (mut members, applied) = self.members();
+        conf_changes(self.log.entries.iter().filter(|entry| entry.index > applied))
+            .for_each(|change| members.replay(&change));
+        (self.ids.member, members)
     }
 
     /// Returns the members of the store, and its index.

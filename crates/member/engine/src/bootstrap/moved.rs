@@ -1,0 +1,39 @@
+//! Keeps a copy of a member with `--members-file` from its original, whose ids and peers it has. Only its own peer URLs
+//! tell the two apart.
+
+use settings::Settings;
+use store::Members;
+
+use super::Error;
+use crate::peer::client::Dialer;
+
+/// Checks the start or the repair of the member `id`, whose files have the `stored` members. With `--update-peer-urls`,
+/// it restricts `dialer` to the listed URLs.
+///
+/// # Errors
+/// [`Error::Moved`], if the member may be a copy.
+pub fn check(config: &Settings, id: u64, stored: &Members, dialer: &Dialer) -> Result<(), Error> {
+    if config.members_file.is_empty() || !config.has_own_peer_urls() {
+        return Ok(());
+    }
+    let advertised = Vec::from_iter(config.advertise_peer_urls.iter().map(ToString::to_string));
+    let listed = super::initial_members(config).unwrap_or_default();
+    let is_listed = listed
+        .iter()
+        .any(|member| member.name == config.name && initial::same_urls(&member.peer_urls, &advertised));
+    if config.update_peer_urls && is_listed {
+        dialer.restrict_to(listed.into_iter().flat_map(|member| member.peer_urls));
+        return Ok(());
+    }
+
+    // A member that has just joined has not stored itself yet.
+    let Some(own) = stored.list.get(&id) else { return Ok(()) };
+    let keeps_a_url = advertised.iter().any(|url| own.peer_urls.contains(url));
+    if keeps_a_url
+        || initial::same_addresses(&advertised, &own.peer_urls, tls::net::lookup_blocking, &|_, _| false)
+            == Ok(true)
+    {
+        return Ok(());
+    }
+    Err(Error::Moved { advertised: advertised.join(","), stored: own.peer_urls.join(",") })
+}
