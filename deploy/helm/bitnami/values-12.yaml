@@ -18,8 +18,16 @@ args:
   - --emulated-version=3.6
   - --auto-bootstrap
 
+# You restart each pod yourself, and check its member before the next.
+updateStrategy:
+  type: OnDelete
+
 # The chart's probes run scripts, and Balsa's image has no shell. The metrics port needs no certificate.
 startupProbe:
+  enabled: false
+livenessProbe:
+  enabled: false
+readinessProbe:
   enabled: false
 customLivenessProbe:
   httpGet: {path: /livez, port: metrics}

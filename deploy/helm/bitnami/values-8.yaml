@@ -1,4 +1,4 @@
-# Runs Balsa under version 8 of Bitnami's etcd chart. Read README.md before you use this on an existing cluster.
+# Runs Balsa under versions 6 to 9 of Bitnami's etcd chart. Read README.md before you use this on an existing cluster.
 
 image:
   registry: registry.example.com
@@ -14,8 +14,16 @@ args:
   - --auto-bootstrap
   - --listen-metrics-urls=http://0.0.0.0:2381
 
+# You restart each pod yourself, and check its member before the next.
+updateStrategy:
+  type: OnDelete
+
 # The chart's probes run scripts, and Balsa's image has no shell. The metrics port needs no certificate.
 startupProbe:
+  enabled: false
+livenessProbe:
+  enabled: false
+readinessProbe:
   enabled: false
 customLivenessProbe:
   httpGet: {path: /livez, port: 2381}
@@ -29,3 +37,7 @@ customReadinessProbe:
 
 # This drops the hook from new pods. Running pods still have it.
 removeMemberOnContainerTermination: false
+
+# User 1001 owns the data. APISIX turns this setting off, and relies on the user of Bitnami's image.
+containerSecurityContext:
+  enabled: true
