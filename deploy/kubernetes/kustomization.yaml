@@ -1,3 +1,4 @@
+# These manifests keep working, but are superseded by the chart in deploy/helm/balsa.
 # A cluster of three members: deploy/kubernetes/cluster.sh create deploy/kubernetes
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
