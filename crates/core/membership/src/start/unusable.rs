@@ -72,6 +72,11 @@ impl Table {
                          all with 'etcdutl salvage --dry-run', and give all but the best an empty data directory",
                     );
                 }
+                if situation.answers.leaders().all(|leader| leader.terms.is_empty()) {
+                    return wait(
+                        "its leader runs an older Balsa, which cannot replace it. Upgrade the leader, or give this member an empty data directory",
+                    );
+                }
                 let progress = situation.explain_cluster().unwrap_or_default();
                 Action::AskForReplacement {
                     id,

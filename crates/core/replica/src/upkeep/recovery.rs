@@ -9,6 +9,8 @@ const RETRY_MAX_MS: u64 = 8000;
 const USABLE_TIMEOUT_MS: u64 = 1000;
 /// A start that has never succeeded begins no attempt after this time.
 const START_TIMEOUT_MS: u64 = 60_000;
+/// The same with a members file. The member then says why it waits, and tries again when the others return.
+const LISTED_TIMEOUT_MS: u64 = 10_000;
 /// Bounds of the time for which a member serves after a failed repair. It doubles each time.
 const HOLD_MIN_MS: u64 = 10_000;
 const HOLD_MAX_MS: u64 = 3_600_000;
@@ -115,7 +117,11 @@ impl Recovery {
         };
         self.retry_ms = (2 * self.retry_ms).clamp(RETRY_MIN_MS, RETRY_MAX_MS);
         let next_ms = now_ms + self.retry_ms;
-        let timeout_ms = if self.is_usable { USABLE_TIMEOUT_MS } else { START_TIMEOUT_MS };
+        let timeout_ms = match (self.is_usable, self.has_members_file) {
+            (true, _) => USABLE_TIMEOUT_MS,
+            (false, true) => LISTED_TIMEOUT_MS,
+            (false, false) => START_TIMEOUT_MS,
+        };
         match obstacle {
             Obstacle::NoCopy if next_ms <= self.begun_ms + timeout_ms => RecoveryStep::Repair(next_ms),
             _ if self.mutation.is(Mutation::FailedRepairEndsMember) => RecoveryStep::End,

@@ -35,48 +35,63 @@ pub(super) async fn restore(
 }
 
 /// What a salvage would give.
-pub(super) enum Preview {
-    /// The report of the dry run, and the code that approves it.
-    Possible {
-        report: String,
-        code: String,
-    },
-    Failed {
-        error: String,
-        at: Instant,
-    },
+pub(super) struct Preview {
+    /// The report of the dry run, or its error.
+    pub text: String,
+    /// The code that approves the salvage, if one is possible.
+    code: Option<String>,
+    args: Vec<String>,
+    /// When to look again, if the dry run or the backup has failed.
+    expires: Option<Instant>,
 }
 
 impl Preview {
     pub(super) async fn make(config: &Settings, situation: &Situation) -> Preview {
-        let mut args = salvage_args(config, situation);
-        args.push("--dry-run".into());
-        let mut output = members_file::run_etcdutl(config, args.clone(), std::env::temp_dir()).await;
-        if output.is_err() {
-            // A container may have no other place for a copy of the database.
-            output = members_file::run_etcdutl(config, args, config.data_dir.clone().into()).await;
+        let alone = salvage_args(config, situation);
+        let with_backup = [alone.clone(), members_file::backup_flags(config)].concat();
+        let error = match Preview::dry_run(config, with_backup).await {
+            Ok(preview) => return preview,
+            Err(error) => error,
+        };
+        if config.backup.url.is_empty() {
+            return Preview::failed(error);
         }
+        match Preview::dry_run(config, [alone, vec!["--backup-url=".into()]].concat()).await {
+            Ok(preview) => Preview {
+                text: format!(
+                    "The backup is left out, although it may have more keys. If you can, make it usable and wait a minute \
+                     for a new code ({error}).\n{}",
+                    preview.text
+                ),
+                expires: Some(Instant::now() + RESCUE_PAUSE),
+                ..preview
+            },
+            Err(_) => Preview::failed(error),
+        }
+    }
+
+    async fn dry_run(config: &Settings, args: Vec<String>) -> Result<Preview, String> {
+        let dry = [args.clone(), vec!["--dry-run".into()]].concat();
+        let [text, _] = match members_file::run_etcdutl(config, dry.clone(), std::env::temp_dir()).await {
+            Ok(output) => output,
+            // A container may have no other place for a copy of the database.
+            Err(_) => members_file::run_etcdutl(config, dry, config.data_dir.clone().into()).await?,
+        };
 
         let names = OsDisk.list(Path::new(&config.data_dir)).unwrap_or_default();
         let earlier = names.iter().filter(|name| name.starts_with("before-recover-")).count();
-        match output {
-            Ok([report, _]) => Preview::Possible { code: rescue::salvage_code(&report, earlier), report },
-            Err(error) => Preview::Failed { error, at: Instant::now() },
-        }
+        let code = rescue::salvage_code(&format!("{args:?} {text}"), earlier);
+        Ok(Preview { text, code: Some(code), args, expires: None })
+    }
+
+    fn failed(error: String) -> Preview {
+        Preview { text: error, code: None, args: Vec::new(), expires: Some(Instant::now() + RESCUE_PAUSE) }
     }
 
     /// Returns [`Situation::salvage`].
     pub(super) fn code(&self) -> Option<Result<String, String>> {
-        match self {
-            Preview::Possible { code, .. } => Some(Ok(code.clone())),
-            Preview::Failed { error, at } => (at.elapsed() < RESCUE_PAUSE).then(|| Err(error.clone())),
-        }
-    }
-
-    pub(super) fn text(&self) -> String {
-        match self {
-            Preview::Possible { report: text, .. } | Preview::Failed { error: text, .. } => text.clone(),
-        }
+        let is_recent = self.expires.is_none_or(|at| Instant::now() < at);
+        is_recent.then(|| self.code.clone().ok_or_else(|| self.text.clone()))
     }
 }
 
@@ -87,14 +102,12 @@ pub(super) async fn salvage(
     approval: &Approval,
 ) -> Result<(), Preview> {
     let preview = Preview::make(config, situation).await;
-    if preview.code() != Some(Ok(approval.code.clone())) {
+    if preview.code.as_ref() != Some(&approval.code) {
         return Err(preview);
     }
-    let mut args = salvage_args(config, situation);
+    let mut args = preview.args;
     args.extend(["--in-place", "--accept-loss", "--yes"].map(String::from));
-    members_file::run_rescue(config, args, approval)
-        .await
-        .map_err(|error| Preview::Failed { error, at: Instant::now() })
+    members_file::run_rescue(config, args, approval).await.map_err(Preview::failed)
 }
 
 fn salvage_args(config: &Settings, situation: &Situation) -> Vec<String> {
@@ -103,7 +116,6 @@ fn salvage_args(config: &Settings, situation: &Situation) -> Vec<String> {
     let lost = Vec::from_iter(listed.map(|listed| listed.name.as_str()));
     let mut args = vec!["salvage".into(), config.data_dir.clone(), format!("--lost={}", lost.join(","))];
     args.extend(members_file::wal_flag(config, "old-wal-dir"));
-    args.extend(members_file::backup_flags(config));
     args.extend(cluster_of_one(situation));
     args
 }

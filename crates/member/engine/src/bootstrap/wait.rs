@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use grpc::http1::HttpHandler;
 use logging as log;
-use membership::start::{Action, CALLERS_MAX, Fault, NewCluster, Situation, Table};
+use membership::start::{Action, CALLERS_MAX, Fault, Files, NewCluster, Situation, Table};
 use membership::{List, Listed};
 use parking_lot::Mutex;
 use replica::{FirstStart, Ids};
@@ -314,6 +314,9 @@ impl Rounds<'_> {
     /// Tells the log and the probes why the member waits. Errors and previews can name keys, so only the log gets them.
     fn announce(&mut self, reason: String) {
         let (message, error) = match self.wait.obstacle {
+            Obstacle::NoLog(_) if self.shared.situation.lock().files == Files::Incomplete => {
+                ("this member has a database but no log, and waits", "")
+            }
             Obstacle::NoLog(_) => ("this member has no data, and waits", ""),
             Obstacle::Unusable { fault: Fault::Removed, .. } => ("this member was removed, and waits", ""),
             Obstacle::Unusable { error, .. } => ("this member cannot use its data, and waits", error),
@@ -330,7 +333,7 @@ impl Rounds<'_> {
                     message,
                     "data-dir" = data_dir,
                     "error" = error.to_owned(),
-                    "salvage" = preview.text(),
+                    "salvage" = &preview.text,
                     "reason" = &reason
                 );
             }
