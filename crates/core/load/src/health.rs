@@ -17,6 +17,8 @@ pub struct Page {
     pub syncs: Syncs,
     pub flags: Flags,
     pub membership: Membership,
+    /// Whether the member has a root password in its settings, although authentication is off.
+    pub root_password_unused: bool,
 }
 
 /// Only a member with `--members-file` has this.

@@ -75,6 +75,22 @@ fn cluster_that_has_served_stays_open_even_without_keys() {
     server.ctl_ok(&["get", "k"]);
 }
 
+#[test]
+fn password_is_a_finding_while_authentication_is_off() {
+    let is_found = |server: &Server| {
+        String::from_utf8_lossy(&server.ctl(&[LOGIN, "diagnostic"], "").out).contains("Authentication is off")
+    };
+    let dir = tempfile::tempdir().expect("a directory");
+    assert!(!is_found(&spawn(dir.path(), &[], &[]).wait_healthy()));
+
+    let server = spawn(dir.path(), &["--root-password=s3cret"], &[]).wait_healthy();
+    assert!(is_found(&server));
+
+    server.ctl_ok(&["user", "add", "root:s3cret"]);
+    server.ctl_ok(&["auth", "enable"]);
+    assert!(!is_found(&server));
+}
+
 /// Starts a member with a root password from a snapshot of `source`.
 fn start_restored(source: &Server, dir: &Path) -> Server {
     let snapshot = dir.join("snapshot.db").display().to_string();

@@ -6,6 +6,7 @@ mod members_file;
 mod other_history;
 mod outage;
 mod permissions;
+mod root_password;
 mod shares;
 mod space;
 mod v2_api;
@@ -116,6 +117,7 @@ pub fn find(report: &Report) -> Vec<Finding> {
         clocks,
         not_started,
         permissions::find,
+        root_password::find,
         v2_api::find,
         versions,
         unused_space,

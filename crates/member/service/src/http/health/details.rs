@@ -52,6 +52,9 @@ pub async fn page(member: &Member, reason: Option<&str>) -> String {
     if peer_urls_differ || update_peer_urls || force_new_cluster {
         fields.push(health_field("flags", Flags { peer_urls_differ, update_peer_urls, force_new_cluster }));
     }
+    if member.config().has_root_password() && !member.store().auth().enabled {
+        fields.push(health_field("root_password_unused", true));
+    }
     let text = format!("{{\n{}\n}}", fields.join(",\n"));
     // Without a space after the names, scripts that search for `"health":"true"` work as with the plain answer.
     text.lines().map(|line| line.replacen("\": ", "\":", 1) + "\n").collect()
