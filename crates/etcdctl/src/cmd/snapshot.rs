@@ -1,7 +1,10 @@
 //! `etcdctl snapshot`
+use std::io::{self, IsTerminal as _, Write as _};
 use std::path::Path;
 use std::time::Instant;
 
+use bytes::Bytes;
+use cli::output::StdoutData;
 use client::Client;
 use offline::cmd::{restore, snapshot};
 use offline::{SnapshotHash, Writer};
@@ -14,6 +17,8 @@ use crate::new_file::NewFile;
 use crate::{help, log};
 
 const CALLER: &str = "cmd/snapshot.rs";
+/// The filename that stands for standard output.
+const STDOUT: &str = "-";
 
 pub static COMMAND: Command = Command {
     usage: "snapshot",
@@ -28,6 +33,7 @@ static SAVE: Command = Command {
     about: "Save the data of one member to a file",
     details: "Save the data of one member to a file.\n\n\
               The snapshot is written to <filename>.part, which is renamed once its checksum is verified.\n\
+              With the filename -, it goes to standard output, and is complete only if the command succeeds.\n\
               etcdctl snapshot save --endpoints=127.0.0.1:2379 /backup/etcd.db",
     run: Some(|call| Box::pin(save(call))),
     ..DEFAULTS
@@ -53,6 +59,11 @@ async fn save(mut call: Call) -> Result<(), Failure> {
     if call.args.len() != 1 {
         return Err(Failure::args("snapshot save expects one argument <filename>"));
     }
+    if call.args[0] == STDOUT && io::stdout().is_terminal() {
+        return Err(Failure::args(
+            "standard output is a terminal; add '> FILE', and run 'kubectl exec' without -t",
+        ));
+    }
     let session = call.session().await.map_err(|failure| match failure.code {
         code::CONNECTION => failure.with_code(code::INTERRUPTED),
         _ => failure,
@@ -66,7 +77,12 @@ async fn save(mut call: Call) -> Result<(), Failure> {
     }
     let limit = call.flags.changed("command-timeout").then_some(session.command_timeout);
     let client = session.client.clone().with_timeout(limit);
-    let fetching = fetch(&client, &path);
+    let fetching = async {
+        match path == STDOUT {
+            true => download(&client, Output::Stdout).await,
+            false => fetch(&client, &path).await,
+        }
+    };
     let fetched = match limit {
         Some(limit) => tokio::time::timeout(limit, fetching)
             .await
@@ -74,6 +90,9 @@ async fn save(mut call: Call) -> Result<(), Failure> {
         None => fetching.await,
     };
     let version = fetched.map_err(|text| Failure::new(code::INTERRUPTED, text))?;
+    if path == STDOUT {
+        return Ok(());
+    }
     println!("Snapshot saved at {path}");
     if !version.is_empty() {
         println!("Server version {version}");
@@ -84,23 +103,49 @@ async fn save(mut call: Call) -> Result<(), Failure> {
 /// Downloads the snapshot to `<path>.part`, verifies and syncs the file, and renames it. Returns the storage version of
 /// the server.
 async fn fetch(client: &Client, path: &str) -> Result<String, String> {
-    let endpoint = client.endpoints().first().map_or("", String::as_str);
-    let start = Instant::now();
     let new = NewFile::create(path)?;
     info(None, "created temporary db file", &[("path", new.part())]);
-    let (size, version) = download(client, Path::new(new.part()), endpoint).await?;
-    let (size, took) = (golang::size(size), golang::duration(start.elapsed()));
-    let fields = [("endpoint", endpoint), ("size", &size), ("took", &took), ("etcd-version", &version)];
-    info(None, "fetched snapshot", &fields);
+    let file = Writer::open(Path::new(new.part())).map_err(write_error)?;
+    let version = download(client, Output::File(file)).await?;
     new.save()?;
     info(None, "saved", &[("path", path)]);
     Ok(version)
 }
 
-/// Writes the snapshot to an empty file and verifies it. Returns its size and the storage version of the server.
-async fn download(client: &Client, path: &Path, endpoint: &str) -> Result<(u64, String), String> {
-    let failed = |error| format!("could not write the snapshot ({})", golang::io_error(&error));
-    let (mut file, mut hash) = (Writer::open(path).map_err(failed)?, SnapshotHash::default());
+/// Where a snapshot is written.
+enum Output {
+    File(Writer),
+    Stdout,
+}
+
+impl Output {
+    async fn write(&mut self, part: Bytes) -> io::Result<()> {
+        match self {
+            Output::File(file) => file.write(part),
+            // The connection must answer pings while a slow reader blocks the pipe.
+            Output::Stdout => tls::blocking::run(move || StdoutData.write_all(&part))
+                .await
+                .unwrap_or_else(|| Err(io::Error::other("no thread is available"))),
+        }
+    }
+
+    fn finish(self) -> io::Result<()> {
+        match self {
+            Output::File(file) => file.finish(),
+            Output::Stdout => Ok(()),
+        }
+    }
+}
+
+fn write_error(error: io::Error) -> String {
+    format!("could not write the snapshot ({})", golang::io_error(&error))
+}
+
+/// Writes the snapshot and verifies it. Returns the storage version of the server.
+async fn download(client: &Client, mut output: Output) -> Result<String, String> {
+    let endpoint = client.endpoints().first().map_or("", String::as_str);
+    let start = Instant::now();
+    let mut hash = SnapshotHash::default();
     let mut incoming = client.snapshot().await.map_err(|error| error.to_string())?;
     info(Some("client"), "opened snapshot stream; downloading", &[]);
     info(None, "fetching snapshot", &[("endpoint", endpoint)]);
@@ -114,14 +159,18 @@ async fn download(client: &Client, path: &Path, endpoint: &str) -> Result<(u64, 
             .add(len);
         size += len;
         hash.update(&piece.blob);
-        file.write(piece.blob).map_err(failed)?;
+        output.write(piece.blob).await.map_err(write_error)?;
         version = piece.version;
     }
     drop(progress);
     info(Some("client"), "completed snapshot read; closing", &[]);
-    file.finish().map_err(failed)?;
+    output.finish().map_err(write_error)?;
     hash.check().map_err(|failure| failure.text.unwrap_or_default())?;
-    Ok((size, version))
+
+    let (size, took) = (golang::size(size), golang::duration(start.elapsed()));
+    let fields = [("endpoint", endpoint), ("size", &size), ("took", &took), ("etcd-version", &version)];
+    info(None, "fetched snapshot", &fields);
+    Ok(version)
 }
 
 fn info(logger: Option<&str>, msg: &str, fields: &[(&str, &str)]) {

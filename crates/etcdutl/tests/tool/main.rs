@@ -17,3 +17,4 @@ mod lived;
 mod rescue;
 mod revert;
 mod salvage;
+mod streams;

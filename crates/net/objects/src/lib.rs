@@ -57,6 +57,11 @@ pub fn read_keys(path: &str) -> Result<Keys, Error> {
     })
 }
 
+/// Reads the content of a key file from a stream.
+pub fn read_keys_from(input: impl io::Read) -> Result<Keys, String> {
+    Keys::parse(&text_file::read_from(input).map_err(|error| error.to_string())?)
+}
+
 impl Remote {
     /// Checks the URL and looks for credentials. Sends no request.
     pub fn open(url: &str, environment: Environment) -> Result<Remote, Error> {

@@ -6,8 +6,13 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// Reads UTF-8, or UTF-16 with a byte order mark. Lines of the result end with a line feed.
 pub fn read(path: &str) -> io::Result<String> {
+    read_from(std::fs::File::open(path)?)
+}
+
+/// Like [`read`], for an open file or a pipe.
+pub fn read_from(input: impl Read) -> io::Result<String> {
     let mut bytes = Vec::new();
-    std::fs::File::open(path)?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
+    input.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
     let utf16 = |unit: fn([u8; 2]) -> u16| {
         String::from_utf16_lossy(&Vec::from_iter(bytes.as_chunks().0.iter().copied().map(unit)))
     };

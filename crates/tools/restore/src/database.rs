@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use mvcc::{RecordKey, Revision};
 use sha2::{Digest, Sha256};
 use store::Member;
 
-use crate::source::Source;
+use crate::source::{PART_BYTES, Source};
 use crate::{Cancel, Error, Event, Observer, Options, Writer};
 
 /// The end of the key of a NOSPACE alarm. The key is an encoded `AlarmMember`, whose last field is the type.
@@ -48,6 +49,31 @@ pub fn copy(
     if options.skip_hash_check { Ok(()) } else { source.check(hash) }
 }
 
+/// Writes a stream to `db`, and then checks and removes its hash. Only the final length shows whether there is one.
+pub fn receive(options: &Options, stream: &mut dyn Read, db: &Path, cancel: &Cancel) -> Result<(), Error> {
+    let failed = |error| Error::file("write", db, error);
+    let file = cancel.defer(|| OsDisk.open(db, Open::truncate(0o600)).map_err(failed))?;
+    let mut writer = Writer::new(file.clone());
+    loop {
+        cancel.check()?;
+        let mut part = Vec::with_capacity(PART_BYTES);
+        let read = stream.take(PART_BYTES as u64).read_to_end(&mut part);
+        if read.map_err(|error| Error::file("read", &options.snapshot, error))? == 0 {
+            break;
+        }
+        writer.write(part.into()).map_err(failed)?;
+    }
+    writer.finish().map_err(failed)?;
+
+    let source = Source::open(&OsDisk, db)?;
+    let is_accepted =
+        options.skip_hash_check || source.has_hash && source.check(source.read(|_| cancel.check())?).is_ok();
+    if source.is_empty() || !is_accepted {
+        return Err(Error::BrokenStream { bytes: file.len().map_err(failed)? });
+    }
+    file.set_len(source.len()).and_then(|()| file.sync()).map_err(failed)
+}
+
 /// Each member's file lists the cluster as it was when that member joined. Different lists would give different clusters.
 fn refuse_outdated_members(listed: &[Member], old: &[Member]) -> Result<(), Error> {
     let urls = |members: &[Member]| {
@@ -70,7 +96,7 @@ fn refuse_outdated_members(listed: &[Member], old: &[Member]) -> Result<(), Erro
 }
 
 /// Applies `log`, replaces the members of the old cluster and the position in its log, and checks the result as a start
-/// would. Returns the result of [`identify`]. Unless `db` `is_copy` of the source, its builder has judged that source.
+/// would. Returns the result of [`identify`]. If `db` `is_copy` of a file, the directory of that file is judged too.
 pub fn edit(
     options: &Options,
     members: &[Member],

@@ -21,6 +21,12 @@ pub enum Error {
     /// The snapshot has no hash.
     #[error("snapshot has no hash")]
     MissingHash,
+    /// A stream is empty, or does not end with the hash of its content.
+    #[error("the snapshot is incomplete or damaged: it ends after {bytes} bytes without a matching hash")]
+    BrokenStream {
+        /// Length of the stream.
+        bytes: u64,
+    },
     /// The hash of the snapshot does not match its content.
     #[error("expected sha256 {}, got {}", bytes_text(.expected), bytes_text(.found))]
     WrongHash {

@@ -19,6 +19,7 @@ mod target;
 mod temporary;
 mod writer;
 
+use std::io::Read;
 use std::path::Path;
 
 use disk::OsDisk;
@@ -42,20 +43,30 @@ use target::Target;
 /// # Errors
 /// See [`Error`]. The temporary files are removed before an error is returned.
 pub fn restore(options: &Options, observer: Observer<'_>, cancel: &Cancel) -> Result<(), Error> {
-    restore_with(options, None, observer, cancel)
+    restore_with(options, Input::File, observer, cancel)
 }
 
 /// Creates a bolt file at a path. The file need not be synced. May change [`Options::revision_bump`]. Returns the flags that
 /// select its state.
 pub type Build<'a> = &'a mut dyn FnMut(&Path, &mut u64) -> Result<String, String>;
 
-/// Like [`restore`]. With `build`, the database comes from that function, and [`Options::snapshot`] only names it.
+/// Where the database comes from.
+pub enum Input<'a> {
+    /// The file [`Options::snapshot`].
+    File,
+    /// A snapshot that can be read only once.
+    Stream(Box<dyn Read>),
+    /// A function that creates it.
+    Built(Build<'a>),
+}
+
+/// Like [`restore`]. Unless the input is a file, [`Options::snapshot`] only names it.
 ///
 /// # Errors
 /// As [`restore`].
 pub fn restore_with(
     options: &Options,
-    build: Option<Build<'_>>,
+    input: Input<'_>,
     observer: Observer<'_>,
     cancel: &Cancel,
 ) -> Result<(), Error> {
@@ -67,7 +78,7 @@ pub fn restore_with(
     let target = Target::new(&options.data_dir, options.wal_dir.as_deref())?;
     cancel.with_temporary_dirs(&target, || {
         observer(Event::Started { wal_dir: &target.wal_dir });
-        create_files(options, build, &members, local, &target, observer, cancel)?;
+        create_files(options, input, &members, local, &target, observer, cancel)?;
         cancel.publish(&target)
     })?;
     observer(Event::Finished { wal_dir: &target.wal_dir });
@@ -77,7 +88,7 @@ pub fn restore_with(
 /// Creates the database and the log under their temporary names.
 fn create_files(
     options: &Options,
-    build: Option<Build<'_>>,
+    input: Input<'_>,
     members: &[Member],
     local: MemberId,
     target: &Target,
@@ -88,10 +99,14 @@ fn create_files(
     let db = snap.join("db");
     cancel.defer(|| temporary::create_dir(&snap))?;
     let (mut log, mut options) = (None, options.clone());
-    let is_copy = build.is_none();
-    let source = match build {
-        Some(build) => build(&db, &mut options.revision_bump).map_err(Error::Build)?,
-        None => {
+    let is_copy = matches!(input, Input::File);
+    let source = match input {
+        Input::Built(build) => build(&db, &mut options.revision_bump).map_err(Error::Build)?,
+        Input::Stream(mut stream) => {
+            database::receive(&options, &mut stream, &db, cancel)?;
+            "a snapshot".into()
+        }
+        Input::File => {
             let source = Source::open(&OsDisk, &options.snapshot)?;
             database::copy(&options, &source, &db, observer, cancel)?;
             log = replay::log_beside(&options.snapshot).filter(|_| !source.has_hash);

@@ -13,7 +13,7 @@ use crate::Error;
 const SECTOR_BYTES: u64 = 512;
 /// Length of the hash.
 pub const HASH_BYTES: usize = 32;
-const PART_BYTES: usize = 256 << 10;
+pub(crate) const PART_BYTES: usize = 256 << 10;
 
 /// A SHA-256 hash.
 pub type Hash = [u8; HASH_BYTES];

@@ -17,6 +17,7 @@ use backup::{Archive, Catalog, Error, Keys, Span, Target};
 use bytes::Bytes;
 use cli::failure::{Failure, code};
 use cli::flag::{Flag, flag};
+use cli::stdio::Blocking;
 use cli::{Flags, Format, Kind, printable, progress};
 use objects::{Environment, Remote};
 
@@ -40,7 +41,7 @@ pub static COMMAND: Command = Command {
 /// The flags that [`Backup::open`] reads.
 pub(super) const ACCESS_FLAGS: &[Flag] = &[KEY_FILE, CLOUD_METADATA];
 pub(super) const KEY_FILE: Flag =
-    flag("key-file", Kind::Text, "", "file with the keys of an encrypted backup");
+    flag("key-file", Kind::Text, "", "file with the keys of an encrypted backup, or - for standard input");
 pub(super) const CLOUD_METADATA: Flag =
     flag("cloud-metadata", Kind::Bool, "false", "permit asking the cloud's metadata service for credentials");
 pub(super) const TIMELINE: Flag =
@@ -58,7 +59,14 @@ pub(super) struct Backup {
 impl Backup {
     pub fn open(flags: &Flags, url: &Bytes) -> Result<Backup, Error> {
         let url = String::from_utf8_lossy(url);
-        let keys = objects::read_keys(flags.text("key-file"))?;
+        let keys = match flags.text("key-file") {
+            "-" => objects::read_keys_from(Blocking(std::io::stdin())).map_err(|what| {
+                Error::Failed(format!(
+                    "keys on standard input: {what}; add '< KEY-FILE', and give 'kubectl exec' the flag -i"
+                ))
+            })?,
+            path => objects::read_keys(path)?,
+        };
         let environment = Environment::of_process(flags.is_on("cloud-metadata"));
         let remote = Remote::open(&url, environment)?;
         let _spinner = progress::spinner("listing");

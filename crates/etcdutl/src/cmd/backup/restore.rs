@@ -6,6 +6,7 @@ use backup::{Mark, Replay, Span};
 use bytes::Bytes;
 use cli::{Failure, Flags};
 use offline::cmd::restore::{FLAGS, execute, options};
+use restore::Input;
 
 use super::{Backup, moment, wants_json, work};
 use crate::{Command, file};
@@ -68,7 +69,7 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
         mark = replay.mark();
         replay.finish().map(|_| format!("--timeline={} --at-index={}{base}", span.timeline, mark.index))
     };
-    execute(&options, flags, Some(&mut |db, _| replay(db).map_err(|error| error.to_string())))?;
+    execute(&options, flags, Input::Built(&mut |db, _| replay(db).map_err(|error| error.to_string())))?;
     let (text, mut json) = moment::describe(span, mark);
     json["bump_revision"] = bump.into();
     if is_json {

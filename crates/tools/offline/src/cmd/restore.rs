@@ -1,5 +1,6 @@
 //! `etcdutl snapshot restore`: flags, output and signals around the crate `restore`.
 
+use std::io::{self, IsTerminal as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
@@ -7,9 +8,10 @@ use std::thread::JoinHandle;
 use bytes::Bytes;
 use cli::failure::{Failure, code};
 use cli::flag::{Flag, flag};
+use cli::stdio::Blocking;
 use cli::{Flags, Kind};
 use golang::Url;
-use restore::{Build, Cancel, Error, Event, Options};
+use restore::{Build, Cancel, Error, Event, Input, Options};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 use store::Member;
@@ -23,6 +25,8 @@ const CALLER: &str = "cmd/restore.rs";
 pub static COMMAND: Command = Command {
     usage: "restore <filename> --data-dir {output dir} [options]",
     about: "Creates the data directory of a member from a snapshot",
+    details: "Creates the data directory of a member from a snapshot.\n\n\
+              With the filename -, the snapshot is read from standard input.",
     flags: FLAGS,
     run: Some(run),
     ..Command::DEFAULTS
@@ -70,15 +74,24 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     }
     let has_stored_members = settings::lists_members(flags);
     let (flags, _) = settings::complete(flags)?;
-    execute(&Options { has_stored_members, ..options(file::path(arg), &flags)? }, &flags, None)
+    let (path, input) = match &arg[..] {
+        b"-" if io::stdin().is_terminal() => {
+            return Err(Failure::args(
+                "standard input is a terminal; add '< FILE', and give 'kubectl exec' the flag -i without -t",
+            ));
+        }
+        b"-" => ("standard input".into(), Input::Stream(Box::new(Blocking(io::stdin())))),
+        _ => (file::path(arg), Input::File),
+    };
+    execute(&Options { has_stored_members, ..options(path, &flags)? }, &flags, input)
 }
 
 /// Runs a restore that a signal cancels, and reports its progress.
-pub fn execute(options: &Options, flags: &Flags, build: Option<Build<'_>>) -> Result<(), Failure> {
+pub fn execute(options: &Options, flags: &Flags, input: Input<'_>) -> Result<(), Failure> {
     // A directory that was prepared for the member shows its user. So does the parent of the one that it is set up with.
     let places = options.data_dir.ancestors().take(if flags.changed("config-file") { 2 } else { 1 });
     let owner = places.flat_map(Path::metadata).next();
-    execute_with(options, build, |_| true)?;
+    execute_with(options, input, |_| true)?;
     if flags.changed("config-file") {
         eprintln!(
             "The new cluster is {}. Each member must be restored with this same list.",
@@ -104,14 +117,14 @@ pub fn execute(options: &Options, flags: &Flags, build: Option<Build<'_>>) -> Re
 
 /// Like [`execute`], without etcd's log lines.
 pub fn execute_quietly(options: &Options, build: Build<'_>) -> Result<(), Failure> {
-    execute_with(options, Some(build), |event| {
+    execute_with(options, Input::Built(build), |event| {
         matches!(event, Event::CheckStarted { .. } | Event::CheckFinished)
     })
 }
 
 fn execute_with(
     options: &Options,
-    build: Option<Build<'_>>,
+    input: Input<'_>,
     is_shown: fn(&Event<'_>) -> bool,
 ) -> Result<(), Failure> {
     let cancel = Cancel::default();
@@ -120,7 +133,7 @@ fn execute_with(
     let mut bar = None;
     let restored = restore::restore_with(
         options,
-        build,
+        input,
         &mut |event| {
             if is_shown(&event) {
                 report(event, options, &mut bar)
@@ -137,6 +150,14 @@ fn execute_with(
         Error::MissingHash => {
             Failure::new(code::GENERAL, "snapshot missing hash but --skip-hash-check=false")
         }
+        Error::BrokenStream { bytes: 0 } => Failure::new(
+            code::GENERAL,
+            "standard input is empty; add '< FILE', and give 'kubectl exec' the flag -i",
+        ),
+        Error::BrokenStream { .. } => Failure::new(
+            code::GENERAL,
+            format!("{error}; nothing was restored. Send it again if the file is longer, or else use another snapshot"),
+        ),
         Error::BumpTooHigh { bump, latest } => {
             Failure::args(format!("--bump-revision {bump} is too high for revision {latest}"))
         }
@@ -173,7 +194,7 @@ pub fn options(snapshot: PathBuf, flags: &Flags) -> Result<Options, Failure> {
 /// Checks that `local` has the advertised URLs. Waits for host names that cannot be resolved yet.
 fn check_advertised(local: &Member, advertised: &[Url]) -> Result<(), String> {
     let deadline = std::time::Instant::now() + initial::RESOLVE_TIMEOUT;
-    let retry = |url: &Url, error: &std::io::Error| {
+    let retry = |url: &Url, error: &io::Error| {
         let fields = [("url", url.to_string().into()), ("error", error.to_string().into())];
         log::warn(CALLER, "failed to resolve URL Host", &fields);
         std::thread::sleep(initial::RESOLVE_PAUSE);
