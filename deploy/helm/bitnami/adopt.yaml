@@ -1,8 +1,5 @@
 # Runs Balsa's chart on the volumes of Bitnami's etcd chart. Read README.md first.
 
-# As with Bitnami, a release named app-etcd then has the pod app-etcd-0 and the claim data-app-etcd-0.
-nameOverride: etcd
-
 # If the names of the claims do not match, the pods wait instead of starting an empty cluster.
 clusterState: existing
 
