@@ -1,1 +1,1 @@
-"""Tests the Helm chart under a real kubelet, through scaling, upgrades and lost volumes."""
+"""Tests the Helm chart under a real kubelet, through scaling, upgrades, migrations and lost volumes."""

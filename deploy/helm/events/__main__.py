@@ -6,28 +6,55 @@ import signal
 import subprocess
 import sys
 import time
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
-from . import isolation, scenario
+from . import adoption, clone, isolation, mishaps, restores, scenario, upgrades
 from .node import Node, check_programs
-from .release import Release
+from .stage import Stage
 from .support import Failure, require
 
 VARIANTS = ["plain", "secure"]
+INDEPENDENT = {
+    "adoption": "adopts the volumes of Go etcd in Bitnami's layout, and goes back; needs --go",
+    "snapshot": "moves a snapshot into a new release, and again after the loss of all volumes",
+    "clone": "starts copies of the volumes in other namespaces",
+    "old-chart": "upgrades from the chart of the commit in .ci/released",
+    "other-backup": "restores a point in time from the backup of a running cluster",
+    "tls-later": "switches TLS on in a running cluster",
+    "salvage": "damages the database of a lone pod, and confirms the salvage",
+    "wrong-image": "corrects an installation that has failed for its image",
+}
 
 
 def parse_arguments() -> argparse.Namespace:
+    sequence = "".join(f"  {name}\n" for name in scenario.NAMES)
+    independent = "".join(f"  {name:14}{text}\n" for name, text in INDEPENDENT.items())
     parser = argparse.ArgumentParser(
         prog="deploy/helm/events/run",
         description="Tests the chart under a writer, on a private Kubernetes node without a route outside. Needs root.",
-        epilog="\n  ".join(["events:", *scenario.NAMES]),
+        epilog=f"events of 'plain' and 'secure', in their order:\n{sequence}\nindependent events:\n{independent}",
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument("bin_dir", metavar="BIN-DIR", type=Path, help="directory with etcd, etcdctl and etcdutl")
-    parser.add_argument("--variant", choices=VARIANTS, help="run only this variant; 'secure' has TLS and users")
+    selection = parser.add_mutually_exclusive_group()
+    selection.add_argument(
+        "--only",
+        metavar="NAME",
+        nargs="+",
+        choices=[*VARIANTS, *INDEPENDENT],
+        help="run only these variants and independent events",
+    )
+    selection.add_argument("--variant", choices=VARIANTS, help="run only this variant; 'secure' has TLS and users")
     parser.add_argument("--begin", metavar="EVENT", choices=scenario.NAMES, help="prepare this event, and begin there")
     parser.add_argument("--end", metavar="EVENT", choices=scenario.NAMES, help="stop after this event")
+    parser.add_argument("--jobs", metavar="N", type=int, default=5, help="how many run side by side (default: 5)")
+    parser.add_argument(
+        "--go", metavar="ETCD", type=Path, default=os.environ.get("ETCD_GO"), help="Go etcd 3.5 (default: ETCD_GO)"
+    )
+    parser.add_argument("--old", metavar="DIR", type=Path, help="binaries for the old chart (default: BIN-DIR)")
     parser.add_argument("--store", metavar="ETCD", type=Path, help="etcd of the control plane (default: BIN-DIR/etcd)")
     parser.add_argument(
         "--command",
@@ -35,14 +62,46 @@ def parse_arguments() -> argparse.Namespace:
         help="run the rest of the line instead of the events; it gets KUBECONFIG, the image balsa:events, "
         f"and the node's logs and volumes in {isolation.DIRECTORY_VARIABLE}",
     )
-    parser.set_defaults(begin=scenario.NAMES[0], end=scenario.NAMES[-1])
     return parser.parse_args()
+
+
+def select(arguments: argparse.Namespace) -> dict[str, Callable[[Stage], None]]:
+    """Returns what to run, by name. Fails if an input of one of them is missing."""
+    if arguments.only:
+        names = arguments.only
+    elif arguments.variant:
+        names = [arguments.variant]
+    elif arguments.begin or arguments.end:
+        names = VARIANTS
+    else:
+        names = [*VARIANTS, *INDEPENDENT]
+
+    if "adoption" in names:
+        adoption.go_version(arguments.go)
+    if "old-chart" in names:
+        upgrades.check_inputs(arguments.old)
+
+    events = scenario.select(arguments.begin or scenario.NAMES[0], arguments.end or scenario.NAMES[-1])
+    actions: dict[str, Callable[[Stage], None]] = {
+        "plain": partial(scenario.play, events=events, is_secure=False),
+        "secure": partial(scenario.play, events=events, is_secure=True),
+        "adoption": partial(adoption.adopt_and_go_back, go_etcd=arguments.go),
+        "snapshot": restores.from_snapshot,
+        "clone": clone.clone,
+        "old-chart": partial(upgrades.from_old_chart, old_bin_dir=arguments.old),
+        "other-backup": restores.from_other_backup,
+        "tls-later": upgrades.switch_tls_on,
+        "salvage": mishaps.salvage_lone_pod,
+        "wrong-image": mishaps.correct_image,
+    }
+    return {name: actions[name] for name in names}
 
 
 def main() -> int:
     arguments = parse_arguments()
-    events = scenario.select(arguments.begin, arguments.end)
     check_programs(arguments.bin_dir)
+    actions = {} if arguments.command else select(arguments)
+    require(arguments.jobs > 0, "--jobs must be at least 1")
     require(os.geteuid() == 0, "the node needs namespaces and mounts; run this as root")
 
     node = Node(isolation.enter(), arguments.bin_dir.resolve())
@@ -55,12 +114,11 @@ def main() -> int:
     if arguments.command:
         return subprocess.call(arguments.command)
 
-    variants = [arguments.variant] if arguments.variant else VARIANTS
-    releases = [Release(node, variant, is_secure=variant == "secure") for variant in variants]
-    with ThreadPoolExecutor() as pool:
-        has_passed = all(list(pool.map(lambda release: scenario.play(release, events), releases)))
-    print(f"{'Passed' if has_passed else 'FAILED'} after {time.monotonic() - started:.0f} s.")
-    return 0 if has_passed else 1
+    with ThreadPoolExecutor(arguments.jobs) as pool:
+        results = {name: pool.submit(Stage(node, name).play, action) for name, action in actions.items()}
+    failed = [name for name, has_passed in results.items() if not has_passed.result()]
+    print(f"{'FAILED' if failed else 'Passed'} after {time.monotonic() - started:.0f} s: {' '.join(failed or actions)}")
+    return 1 if failed else 0
 
 
 if __name__ == "__main__":

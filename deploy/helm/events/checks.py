@@ -3,6 +3,8 @@
 import re
 import time
 from dataclasses import replace
+from functools import partial
+from itertools import pairwise
 
 from .release import Pod, Release
 from .support import Failure, Refusal, Server, eventually, require
@@ -13,12 +15,34 @@ OFFER = re.compile(r"the value 'rescue'\): ([a-z0-9-]+)")
 OBSERVATION_SECONDS = 10
 
 
+def wait_serving(release: Release) -> None:
+    """Waits for a new cluster, and lets the writer use it."""
+    eventually(lambda: check_cluster(release))
+    release.start_writer()
+    wait_healthy(release)
+
+
+def wait_restarted(release: Release, old_pods: list[Pod]) -> None:
+    old_ids = {pod.container_id for pod in old_pods}
+
+    def check(ordinal: int) -> None:
+        pod = release.pods()[ordinal]
+        require(pod.container_id not in old_ids, f"{pod.name} has not restarted")
+
+    # Each step of a rollout has its own time limit.
+    for ordinal in reversed(range(len(old_pods))):
+        eventually(partial(check, ordinal))
+    wait_healthy(release)
+
+
 def wait_healthy(release: Release) -> None:
     """Waits for one cluster of all pods, which takes writes and has all acknowledged ones."""
     pods = eventually(lambda: check_cluster(release))
     writer = release.writer
     count = len(writer.acknowledged)
     eventually(lambda: require(len(writer.acknowledged) > count, "the Service takes no writes"))
+    for earlier, later in pairwise(writer.revisions):
+        require(earlier < later, f"a write got the revision {later} after one with {earlier}")
     for pod in pods:
         check_writes(release, pod)
         if release.client.password:
@@ -45,8 +69,16 @@ def check_cluster(release: Release) -> list[Pod]:
     return pods
 
 
+def check_peer_urls(release: Release) -> None:
+    """Fails unless each member has only the URL that the members file lists."""
+    listed = set(release.get(f"configmaps/{release.name}-members")["data"]["members"].split())
+    members = release.client.call(release.pods()[0].address, "cluster/member/list", {"linearizable": True})["members"]
+    stored = {f"{member.get('name')}={url}" for member in members for url in member["peerURLs"]}
+    require(stored == listed, f"the peer URLs are {stored} instead of {listed}")
+
+
 def check_rollout(release: Release) -> None:
-    stateful_set = release.node.get(f"/apis/apps/v1/namespaces/{release.namespace}/statefulsets/balsa")
+    stateful_set = release.node.get(f"/apis/apps/v1/namespaces/{release.namespace}/statefulsets/{release.name}")
     status = stateful_set["status"]
     is_observed = status.get("observedGeneration") == stateful_set["metadata"]["generation"]
     is_updated = status.get("updatedReplicas") == stateful_set["spec"]["replicas"]
@@ -86,6 +118,22 @@ def readiness(pod: Pod) -> str:
     except Refusal as refusal:
         return str(refusal)
     return "ready"
+
+
+def wait_idle(release: Release, reason: str) -> None:
+    """Waits until all pods log the reason, and checks that they then neither serve nor exit."""
+
+    def check() -> list[Pod]:
+        pods = release.pods()
+        for pod in pods:
+            require(reason in release.log(pod.name), f"the log of {pod.name} does not say '{reason}'")
+        return pods
+
+    pods = eventually(check)
+    time.sleep(OBSERVATION_SECONDS)
+    require(release.pods() == pods, "a pod that should wait has restarted or become ready")
+    for pod in pods:
+        require(eventually(partial(readiness, pod)) != "ready", f"{pod.name} is ready, but should wait")
 
 
 def offered_code(pods: list[Pod], prefix: str) -> str:

@@ -16,17 +16,19 @@ from .support import Failure, Json, Server, eventually, require, run
 BINARIES = ("etcd", "etcdctl", "etcdutl")
 IMAGE = {"repository": "balsa", "tag": "events"}
 # No volume is bound twice, so each new claim is empty.
-VOLUME_COUNT = 60
+VOLUME_COUNT = 100
 PACKAGES = {
     "Debian's busybox-static": ["busybox"],
     "Debian's containerd": ["containerd", "ctr"],
     "Debian's containernetworking-plugins, or set CNI_PATH": [f"{containers.CNI_DIRECTORY}/bridge"],
     "Debian's crun": ["crun"],
+    "Debian's git": ["git"],
     "Debian's iproute2": ["ip"],
     "Debian's nftables": ["nft"],
     "Debian's openssl": ["openssl"],
     "Debian's util-linux": ["findmnt", "unshare"],
     "conda-forge's coredns": ["coredns"],
+    "conda-forge's kubernetes-client": ["kubectl"],
     "conda-forge's kubernetes-helm": ["helm"],
     "conda-forge's kubernetes-node": ["kubelet", "kube-proxy"],
     "conda-forge's kubernetes-server": ["kube-apiserver", "kube-controller-manager", "kube-scheduler"],
@@ -38,6 +40,12 @@ def check_programs(bin_dir: Path) -> None:
     for package, programs in PACKAGES.items():
         problems += [f"{name} is missing; install {package}" for name in programs if not shutil.which(name)]
     require(not problems, "\n".join(problems))
+
+
+def import_binaries(tag: str, binaries: list[Path]) -> Json:
+    """Creates an image, and returns it as the chart's value `image`."""
+    containers.import_image(f"{IMAGE['repository']}:{tag}", binaries, ["/usr/local/bin/etcd"])
+    return IMAGE | {"tag": tag}
 
 
 class Node:
@@ -87,18 +95,25 @@ class Node:
         return run("tail", "-n", "10", *sorted(self.directory.glob("*.log")))
 
     def configure_clients(self) -> None:
-        cluster = {"server": f"https://{NODE_ADDRESS}:6443", "certificate-authority": "apiserver.crt"}
+        self.write_kubeconfig(self.directory / "kubeconfig", "default")
+        os.environ["KUBECONFIG"] = str(self.directory / "kubeconfig")
+        os.environ["KUBECACHEDIR"] = str(self.directory / "cache")
+
+    def write_kubeconfig(self, path: Path, namespace: str) -> None:
+        cluster = {"server": f"https://{NODE_ADDRESS}:6443", "certificate-authority": f"{self.directory}/apiserver.crt"}
         config = {
             "apiVersion": "v1",
             "kind": "Config",
             "clusters": [{"name": "node", "cluster": cluster}],
             "users": [{"name": "admin", "user": {"token": self.token}}],
-            "contexts": [{"name": "node", "context": {"cluster": "node", "user": "admin"}}],
+            "contexts": [{"name": "node", "context": {"cluster": "node", "user": "admin", "namespace": namespace}}],
             "current-context": "node",
         }
-        (self.directory / "kubeconfig").write_text(json.dumps(config))
-        os.environ["KUBECONFIG"] = str(self.directory / "kubeconfig")
-        os.environ["KUBECACHEDIR"] = str(self.directory / "cache")
+        path.write_text(json.dumps(config))
+
+    def create_namespace(self, name: str) -> None:
+        labels = {"pod-security.kubernetes.io/enforce": "restricted"}
+        self.request("POST", "/api/v1/namespaces", {"metadata": {"name": name, "labels": labels}})
 
     def start_api_server(self) -> None:
         (self.directory / "tokens").write_text(f"{self.token},admin,1,system:masters\n")
@@ -120,8 +135,7 @@ class Node:
         eventually(lambda: containers.ctr("version"))
         busybox = Path(shutil.which("busybox") or "busybox")
         containers.import_image(containers.SANDBOX_IMAGE, [busybox], ["busybox", "sleep", "inf"])
-        binaries = [self.bin_dir / name for name in BINARIES]
-        containers.import_image(f"{IMAGE['repository']}:{IMAGE['tag']}", binaries, ["/usr/local/bin/etcd"])
+        import_binaries(IMAGE["tag"], [self.bin_dir / name for name in BINARIES])
 
     def start_controllers(self) -> None:
         flags = ["--kubeconfig=kubeconfig", "--leader-elect=false", "--secure-port=0"]
@@ -187,18 +201,23 @@ class Node:
         }
         self.request("POST", "/apis/storage.k8s.io/v1/storageclasses", storage_class)
 
-        any_node = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "Exists"}]}
         for number in range(VOLUME_COUNT):
             path = self.directory / f"volumes/volume-{number}"
             (path / "lost+found").mkdir(mode=0o700, parents=True)
-            spec = {
-                "storageClassName": "local",
-                "accessModes": ["ReadWriteOnce", "ReadWriteMany"],
-                "capacity": {"storage": "100Gi"},
-                "local": {"path": str(path)},
-                "nodeAffinity": {"required": {"nodeSelectorTerms": [any_node]}},
-            }
-            self.request("POST", "/api/v1/persistentvolumes", {"metadata": {"name": path.name}, "spec": spec})
+            self.create_volume(path.name, path)
+
+    def create_volume(self, name: str, path: Path, claim: Json | None = None) -> None:
+        """Reserves the volume for a claim, if that is given by its namespace and name."""
+        any_node = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "Exists"}]}
+        spec = {
+            "storageClassName": "local",
+            "accessModes": ["ReadWriteOnce", "ReadWriteMany"],
+            "capacity": {"storage": "100Gi"},
+            "claimRef": claim,
+            "local": {"path": str(path)},
+            "nodeAffinity": {"required": {"nodeSelectorTerms": [any_node]}},
+        }
+        self.request("POST", "/api/v1/persistentvolumes", {"metadata": {"name": name}, "spec": spec})
 
     def check_ready(self) -> None:
         taints = self.get("/api/v1/nodes/node")["spec"].get("taints")

@@ -1,4 +1,4 @@
-"""The events, in an order in which each prepares the next."""
+"""The life of one release, as a sequence of events in which each prepares the next."""
 
 import time
 from collections.abc import Callable
@@ -6,7 +6,8 @@ from dataclasses import dataclass
 from functools import partial
 
 from . import checks, containers
-from .release import EXTRA_ARGS, Pod, Release
+from .release import EXTRA_ARGS, Release
+from .stage import Stage
 from .support import Failure, eventually, require
 
 # The time for a ConfigMap to arrive, and the 30 s after which a leader would remove members.
@@ -15,9 +16,7 @@ REMOVAL_SECONDS = 45
 
 def install(release: Release, replicas: int) -> None:
     release.apply(replicaCount=replicas)
-    eventually(lambda: checks.check_cluster(release))
-    release.writer.start(release.get("services/balsa")["spec"]["clusterIP"])
-    checks.wait_healthy(release)
+    checks.wait_serving(release)
 
 
 def scale(release: Release, replicas: int) -> None:
@@ -52,33 +51,22 @@ def roll_back_across_sizes(release: Release) -> None:
     scale(release, 3)
 
 
-def wait_restarted(release: Release, old_pods: list[Pod]) -> None:
-    old_ids = {pod.container_id for pod in old_pods}
-
-    def check() -> None:
-        for pod in release.pods():
-            require(pod.container_id not in old_ids, f"{pod.name} has not restarted")
-
-    eventually(check)
-    checks.wait_healthy(release)
-
-
 def upgrade(release: Release) -> None:
     pods = release.pods()
     release.apply(extraArgs=[*EXTRA_ARGS, "--max-txn-ops=256"])
-    wait_restarted(release, pods)
+    checks.wait_restarted(release, pods)
 
 
 def roll_back(release: Release) -> None:
     pods = release.pods()
     release.roll_back(release.revision - 1)
-    wait_restarted(release, pods)
+    checks.wait_restarted(release, pods)
 
 
 def kill_all(release: Release) -> None:
     pods = release.pods()
     containers.kill([pod.container_id for pod in pods])
-    wait_restarted(release, pods)
+    checks.wait_restarted(release, pods)
 
 
 def lose_one(release: Release, ordinal: int) -> None:
@@ -164,23 +152,13 @@ def select(first: str, last: str) -> list[Event]:
     return events
 
 
-def play(release: Release, events: list[Event]) -> bool:
-    """Runs the events until one fails, and returns whether all have passed."""
-    writer = release.writer
-    try:
-        for event in events:
-            started = time.monotonic()
-            failed_before = writer.failed_count
-            acknowledged_before = len(writer.acknowledged)
-            event.action(release)
+def play(stage: Stage, events: list[Event], *, is_secure: bool) -> None:
+    release = stage.release()
+    release.prepare_backup()
+    if is_secure:
+        release.prepare_tls()
+        release.prepare_password()
 
-            seconds = time.monotonic() - started
-            failed = writer.failed_count - failed_before
-            acknowledged = len(writer.acknowledged) - acknowledged_before
-            release.report(f"{event.name:22} {seconds:4.0f} s {failed:4} failed writes {acknowledged:5} acknowledged")
-    except Failure as failure:
-        release.report(f"{event.name} FAILED: {failure}\n{release.describe()}")
-        return False
-    finally:
-        writer.stopped.set()
-    return True
+    for event in events:
+        with stage.step(event.name, release):
+            event.action(release)

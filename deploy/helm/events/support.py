@@ -14,6 +14,7 @@ from typing import Any, TypeVar
 Json = dict[str, Any]
 T = TypeVar("T")
 
+REPOSITORY = Path(__file__).resolve().parents[3]
 WAIT_SECONDS_MAX = 300
 
 
@@ -36,7 +37,7 @@ def require(condition: bool, problem: str) -> None:
 
 def run(*command: str | Path, cwd: Path | None = None) -> str:
     """Runs a command, and returns its output."""
-    result = subprocess.run(command, cwd=cwd, capture_output=True, text=True, check=False)
+    result = subprocess.run(command, cwd=cwd, input="", capture_output=True, text=True, check=False)
     require(result.returncode == 0, f"{command[0]} failed: {result.stderr.strip()}")
     return result.stdout
 
