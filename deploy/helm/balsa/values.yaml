@@ -7,7 +7,7 @@ memberCount: 0
 # "new" lets members that are all empty bootstrap a cluster, and "existing" forbids that. The default is "new" for an
 # installation and "existing" for an upgrade. With Argo CD or `helm template`, set "existing" once the cluster runs.
 clusterState: ""
-# The code for disaster recovery that the logs offer after the loss of most or all volumes.
+# The code for disaster recovery that the logs offer after the loss of most or all volumes, or damage to the only one.
 rescue: ""
 
 # A parent chart shares these values. image.registry and persistence.storageClass take precedence.
