@@ -26,10 +26,12 @@ jobs:
         from_conda coredns coredns=1.8.4
         from_conda helm kubernetes-helm=4.2.0
         from_conda kube-apiserver kubernetes-server=1.34.3
+        from_conda kubectl kubernetes-client=1.34.3
         from_conda kubelet kubernetes-node=1.34.3
+        .ci/releases target/releases
         cargo xtask quick
         # containerd cannot keep its layers in /tmp, which is an overlay file system here.
-        TMPDIR=$RUNNER_TEMP deploy/helm/events/run target/quick
+        TMPDIR=$RUNNER_TEMP deploy/helm/events/run target/quick --go target/releases/3.5/etcd --old target/releases/balsa
 
   # Each night has a new seed, which draws how the clusters have lived.
   members:
