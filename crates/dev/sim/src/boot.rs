@@ -189,7 +189,7 @@ pub(crate) fn boot(
     Ok(try_boot(disk, identity, force_new_cluster, rng, mutation)??)
 }
 
-/// Like [`boot`]. The inner error is one that a repair can resolve.
+/// Like [`boot`]. The inner error reports a damaged database or log.
 pub(crate) fn try_boot(
     disk: &MemDisk,
     identity: Identity,
@@ -231,7 +231,7 @@ pub(crate) fn boot_unchecked(
         initial.clone().map_or(FirstStart::Join(ids), |members| FirstStart::Create(ids, members));
     let started =
         if dir.is_initialized() { dir.restart(&env, options) } else { dir.first_start(&env, first_start) };
-    if started.as_ref().is_err_and(|error| error.classify().is_repairable()) {
+    if started.as_ref().is_err_and(|error| error.classify().finding().is_some()) {
         return Ok(started);
     }
     Ok(Ok(started?))

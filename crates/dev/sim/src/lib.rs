@@ -25,13 +25,15 @@
 //!   empty or older; flipped bits and zeroed sectors, which the checksums must reveal.
 //! - *Members file*, with [`Cluster::with_members_file`]: changing lists; stale, empty and malformed files; late and lost
 //!   answers, and those of another host; lost volumes; power losses during each change. Rescues are not simulated.
+//! - *Unusable files*, with both damage and a members file: flipped bits in the log that a start notices, databases whose
+//!   repair is refused, and after the other faults an older copy of a follower's volume.
 //!
 //! Members have the server's defaults at a smaller scale, and other flags in a minority of starts (`process/settings.rs`).
 //!
 //! # Not simulated
 //! | code | reason | tests |
 //! |---|---|---|
-//! | flipped bits in WALs, and malformed entries or messages | simulated members are correct | the crates that read these formats; `node/tests/hostile.rs`, `server/tests/compat` |
+//! | flipped bits at the end of a WAL, and malformed entries or messages | simulated members are correct | the crates that read these formats; `node/tests/hostile.rs`, `server/tests/compat` |
 //! | starts after an operator has moved, deleted or restored single files | the checkers assume that only members change files | `replica/src/data/start`, `engine/src/bootstrap` |
 //! | `--force-new-cluster` with a peer URL that is taken | simulated members have no default URLs | `replica/src/data/start/force.rs` |
 //! | logs with v2 requests | only etcd 3.5 writes them | `replica/src/data/start/etcd_3_5.rs`, `server/tests/compat/data_dir.rs` |

@@ -24,3 +24,15 @@ fn voters_follow_the_list_through_each_kind_of_step() {
     ];
     assert!(!steps.contains(&0) && sum.crashes > 20 && sum.replies > 500, "{sum:?}");
 }
+
+#[test]
+fn damaged_members_are_repaired_and_unusable_ones_are_replaced() {
+    let mut sum = Summary::default();
+    for seed in 2..=4 {
+        let cluster = Cluster::new(seed).with_members_file().with_damage();
+        sum += cluster.execute().unwrap_or_else(|failure| panic!("{failure}"));
+    }
+    assert!(sum.repairs > 0 && sum.unusable_removals > 0, "{sum:?}");
+    // Older volumes alone do not account for all replacements.
+    assert!(sum.older_volumes > 0 && sum.unusable_rejoins > sum.older_volumes, "{sum:?}");
+}

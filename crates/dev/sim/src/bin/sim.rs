@@ -1,8 +1,8 @@
 //! `sim --seed N` executes one run and prints its timeline if it fails. `sim --minutes N` executes runs with new seeds
 //! for some time. `--mutation NAME` injects a bug (see `Mutation`). `--damage` flips bits in databases.
 //! `--backup` writes and restores a continuous backup. `--sick` checks that a healthy majority serves its clients.
-//! `--betray` lets disks lose synced data. `--members` lets the members follow a members file. `--minutes` without one
-//! of these five takes turns among them.
+//! `--betray` lets disks lose synced data. `--members` lets the members follow a members file, and with `--damage`
+//! also makes their files unusable. `--minutes` without one of these five takes turns among them.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "only developers use this program")]
 
 use std::process::ExitCode;
@@ -32,7 +32,13 @@ impl Args {
     fn cluster(&self, seed: u64) -> Cluster {
         let (damage, backup, sick) = match (self.has_damage, self.has_backup, self.has_sick_minority) {
             _ if self.has_betrayal => return Cluster::new(seed).with_betrayal(),
+            (true, ..) if self.has_members_file => {
+                return Cluster::new(seed).with_members_file().with_damage();
+            }
             _ if self.has_members_file => return Cluster::new(seed).with_members_file(),
+            (false, false, false) if self.minutes.is_some() && seed % 9 == 7 => {
+                return Cluster::new(seed).with_members_file().with_damage();
+            }
             (false, false, false) if self.minutes.is_some() && seed % 9 == 8 => {
                 return Cluster::new(seed).with_members_file();
             }

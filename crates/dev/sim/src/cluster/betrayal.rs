@@ -209,7 +209,7 @@ impl World {
         Ok(())
     }
 
-    fn leadership(&self) -> Option<(u64, raft::Term)> {
+    pub fn leadership(&self) -> Option<(u64, raft::Term)> {
         let states = self
             .members
             .values()

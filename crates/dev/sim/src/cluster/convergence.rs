@@ -35,6 +35,9 @@ impl World {
             self.converge("when leases end", |world| world.ledger.latest_model().leases.is_empty())?;
             self.check_members_equal()?;
             self.settle_backup()?;
+            if self.fleet.is_used() && self.damage.is_some() {
+                self.return_with_older_volume().map_err(|error| error.0)?;
+            }
             if !self.old_disks.is_empty() {
                 self.return_with_old_disks().map_err(|error| error.0)?;
             }
@@ -172,7 +175,7 @@ impl World {
         })
     }
 
-    fn check_members_equal(&mut self) -> Result<(), String> {
+    pub fn check_members_equal(&mut self) -> Result<(), String> {
         for id in self.remaining_members() {
             let Some(process) = self.members.get_mut(&id).and_then(|m| m.process.as_mut()) else { continue };
             let with_member = |what| format!("member {id}: {what}");
@@ -186,18 +189,19 @@ impl World {
         let describe = |member: &Member| {
             let id = member.identity.member;
             let Some(process) = &member.process else {
-                return format!("\n  m{id} is down: {:?}", member.departure);
+                return format!("\n  m{id} is down: {:?} {:?}", member.departure, member.fault);
             };
             let (soft, raft) = (process.node().raft().soft_state(), process.node().raft());
             let peers: Vec<_> =
                 raft.progress().map(|p| (p.id, p.matched, p.next, p.state, p.paused)).collect();
             format!(
-                "\n  m{id} {soft:?} log {} to {} committed {} applied {} {:?} {peers:?}",
+                "\n  m{id} {soft:?} log {} to {} committed {} applied {} {:?} {peers:?} {:?}",
                 raft.first_index(),
                 raft.last_index(),
                 raft.committed(),
                 process.applier.index(),
-                raft.conf_state().voters
+                raft.conf_state().voters,
+                process.applier.database().standing().findings()
             )
         };
         self.members.values().map(describe).collect()

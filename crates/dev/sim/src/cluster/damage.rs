@@ -56,6 +56,13 @@ impl Damage {
         }
     }
 
+    /// Forgets the past of a member that begins without data.
+    pub fn forget(&mut self, id: u64) {
+        self.victims.remove(&id);
+        self.exposed.remove(&id);
+        self.members.remove(&id);
+    }
+
     /// Closes the files that a process has pinned.
     pub fn process_ended(&mut self, id: u64) {
         self.members.iter_mut().for_each(|(member, integrity)| integrity.process_ended(id, *member == id));
@@ -89,7 +96,9 @@ impl World {
 
     /// Returns whether any file of a member may be damaged.
     pub fn may_have_damage(&self, id: u64) -> bool {
-        self.is_damaged(id) || self.damage.as_ref().is_some_and(|damage| damage.exposed.contains(&id))
+        self.is_damaged(id)
+            || self.members[&id].fault.is_some()
+            || self.damage.as_ref().is_some_and(|damage| damage.exposed.contains(&id))
     }
 
     /// Returns whether a repair needs new members, or `--force-new-cluster` because only damaged members have the log.
@@ -102,18 +111,37 @@ impl World {
             process
                 .is_some_and(|process| process.node().raft().last_index().0 >= self.ledger.committed_count())
         };
+        // A disputed member sends no snapshot, so the removal of its lost opponent needs a quorum that has the log.
+        let is_dispute_stuck = self.disputes_with_lost_member()
+            && voters.iter().filter(|id| is_current(id)).count() <= voters.len() / 2;
+        // With a members file, an intact quorum gets its new members without help. A repair needs two sources.
+        let lacks_members = match self.fleet.is_used() {
+            true => voters.len() < 2 || !self.has_intact_quorum() || is_dispute_stuck,
+            false => voters.len() < 3 || voters.iter().any(is_lost),
+        };
         self.has_damage(Kind::Values)
             && self.damage.as_ref().is_some_and(|damage| {
                 voters.iter().any(|id| damage.victims.contains(id)) || self.damaged_member().is_some()
             })
-            && (voters.len() < 3 || voters.iter().any(is_lost) || !voters.iter().any(is_current))
+            && (lacks_members || !voters.iter().any(is_current))
     }
 
     /// Returns whether a dispute lasts until the operator removes a member that has lost its disk.
     pub fn disputes_with_lost_member(&self) -> bool {
+        self.lost_opponent().is_some()
+    }
+
+    fn lost_opponent(&self) -> Option<u64> {
         let opponents = self.members.keys().filter_map(|id| self.standing(*id)).flat_map(|own| own.opponents);
         let mut listed = opponents.filter(|(id, _)| self.ledger.latest_model().members.contains_key(id));
-        listed.any(|(id, _)| self.members[&id].departure.is_some())
+        listed.find(|(id, _)| self.members[id].departure.is_some()).map(|(id, _)| id)
+    }
+
+    /// Plays the operator, because the leader changes no members during a dispute.
+    fn remove_lost_opponent(&mut self, proposer: u64) {
+        if let Some(id) = self.lost_opponent() {
+            self.propose_conf_change(proposer, raft::ConfChangeKind::RemoveNode, id, Vec::new());
+        }
     }
 
     /// Sometimes damages a database or settles a dispute, and lets the members compare and repair.
@@ -124,8 +152,9 @@ impl World {
         }
         let may_damage =
             damage.kind != Kind::Nothing && self.faults_enabled && self.damaged_member().is_none();
+        self.inject_unusable_files().map_err(|error| error.0)?;
         let Some(id) = self.random_running_member() else { return self.step_integrity() };
-        if may_damage && !self.keeps_good_copy(id) && self.rng.once_in(1000) {
+        if may_damage && !self.keeps_good_copy(id) && self.rng.once_in(1000) && self.fleet_admits_damage(id) {
             self.damage_database(id).map_err(|error| error.0)?;
         } else if self.is_damaged(id) && self.rng.once_in(if self.faults_enabled { 2000 } else { 50 }) {
             self.settle_dispute(id);
@@ -136,8 +165,27 @@ impl World {
             && self.standing(id).is_some_and(|own| !own.is_suspect())
         {
             self.invite_snapshot(id);
+        } else if self.fleet.is_used() && !self.faults_enabled && self.rng.once_in(500) {
+            self.remove_lost_opponent(id);
         }
         self.step_integrity()
+    }
+
+    /// Leaves the leader time for changes of the members, and a quorum for the repair.
+    fn fleet_admits_damage(&mut self, id: u64) -> bool {
+        if !self.fleet.is_used() {
+            return true;
+        }
+        let is_tolerated =
+            if self.flips_bits() { self.may_flip_bits() } else { self.has_intact_quorum_without(id) };
+        is_tolerated && self.rng.once_in(2)
+    }
+
+    pub fn note_damaged_database(&mut self, id: u64) {
+        self.summary.damaged_databases += 1;
+        if let Some(damage) = &mut self.damage {
+            damage.victims.insert(id);
+        }
     }
 
     /// Creates the marker as an operator does, if the member is disputed.
@@ -163,9 +211,8 @@ impl World {
         let line =
             if self.flips_bits() { flip_or_remove(&disk, &mut self.rng)? } else { change_values(&disk)? };
         self.trace(id, || format!("--- {line}"));
-        self.summary.damaged_databases += 1;
+        self.note_damaged_database(id);
         let Some(damage) = &mut self.damage else { return Ok(()) };
-        damage.victims.insert(id);
         // The member does not look at its data before its next compaction, as if the damage had come while it ran.
         damage.members.entry(id).or_default().idle_until_ms =
             self.ledger.leases.now_ms + self.rng.below(2) * 8000;

@@ -2,6 +2,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, mpsc};
 
+use membership::start::Fault;
 use node::Input;
 use raft::{Index, Term};
 use replica::{
@@ -92,9 +93,10 @@ impl World {
     /// Begins the program of a member unless it runs. Returns whether a repair comes before the start.
     pub fn is_repairing(&mut self, id: u64) -> bool {
         let (now_ms, mutation, disk) = (self.now_ms(), self.mutation, self.members[&id].disk.clone());
+        let has_members_file = self.fleet.is_used();
         let Some(integrity) = self.integrity(id) else { return false };
         let program = integrity.program.get_or_insert_with(|| {
-            let mut recovery = Recovery::default();
+            let mut recovery = Recovery::new(has_members_file);
             recovery.inject(mutation);
             let needs_copy = boot::database(&disk).needs_copy();
             let step = if needs_copy { recovery.found_damage(now_ms) } else { RecoveryStep::Start };
@@ -156,6 +158,10 @@ impl World {
         let has_tried = program.step != RecoveryStep::Start;
         program.step = decide(&mut program.recovery, self.now_ms());
         self.trace(id, || format!("--- is stopped; next: {:?}", program.step));
+        if program.step == RecoveryStep::End && has_tried && self.fleet.is_used() {
+            self.begin_wait(id, Fault::DamagedDatabase);
+            return Ok(());
+        }
         match (program.step, self.integrity(id)) {
             (RecoveryStep::End, _) if program.has_served || !has_tried => {
                 return Err(format!("damage ends member {id}, which was serving or has tried no repair"));
@@ -193,6 +199,9 @@ impl World {
             _ => None,
         };
         match duty {
+            Some(Duty::Compare) if self.members[&id].fault.is_some() => {
+                self.recover(id, |recovery, now_ms| recovery.attempted(now_ms, Err(Obstacle::Local)))?;
+            }
             Some(Duty::Compare) => self.begin_comparison(id, own)?,
             Some(Duty::Repair) => self.stop_for_repair(id)?,
             Some(Duty::Survey) => {

@@ -1,6 +1,7 @@
 //! A simulated member. Its disk and the reference model of its log outlive each process.
 
 use disk::MemDisk;
+use membership::start::Fault;
 
 use super::ailments::Delay;
 use crate::boot::Identity;
@@ -33,6 +34,8 @@ pub(super) struct Member {
     pub is_betrayed: bool,
     /// The log that it had until then. Acknowledgements of it may still be on their way.
     pub lost_log: LogModel,
+    /// What makes its files unusable, whether it has noticed that or not.
+    pub fault: Option<Fault>,
     /// The delay of each [`File`].
     pub delays: [Delay; File::ALL.len()],
     /// The disk stays nearly full until this time, also if the process ends.
@@ -55,6 +58,7 @@ impl Member {
             has_disk_fault: false,
             is_betrayed: false,
             lost_log: LogModel::default(),
+            fault: None,
             delays: Default::default(),
             full_until_ms: None,
             departure: None,

@@ -18,6 +18,10 @@ impl World {
         }
         let Some(proposer) = self.random_running_member() else { return };
         let Some((kind, id, context)) = self.choose_conf_change() else { return };
+        self.propose_conf_change(proposer, kind, id, context);
+    }
+
+    pub fn propose_conf_change(&mut self, proposer: u64, kind: ConfChangeKind, id: u64, context: Vec<u8>) {
         let request_id = self.clients.id();
         self.trace(proposer, || format!("proposes conf change: {kind:?} m{id}"));
         let change = ConfChange { id: request_id, kind, node_id: MemberId(id), context: context.into() };

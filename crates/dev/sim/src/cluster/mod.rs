@@ -88,6 +88,14 @@ pub struct Summary {
     pub rejoins: u64,
     /// Volumes that were lost in runs with a members file.
     pub lost_volumes: u64,
+    /// Logs and databases that were damaged beyond repair in such runs.
+    pub unusable_volumes: u64,
+    /// Volumes that were exchanged for an older copy in such runs.
+    pub older_volumes: u64,
+    /// Attempts to remove a listed member that cannot use its data.
+    pub unusable_removals: u64,
+    /// Members that have set unusable files aside after their removal.
+    pub unusable_rejoins: u64,
     /// Successful reads, puts, deletes and transactions.
     pub replies: u64,
     /// Requests without a response.
@@ -196,7 +204,8 @@ impl Cluster {
         Cluster { has_betrayal: true, has_damage: false, ..self }
     }
 
-    /// Lets the members follow a changing members file. Not together with the other scenarios.
+    /// Lets the members follow a changing members file. With damage, their files also become unusable. Not together
+    /// with the other scenarios.
     #[must_use]
     pub fn with_members_file(self) -> Cluster {
         Cluster { has_members_file: true, steps: 40_000, ..self }
@@ -272,6 +281,10 @@ impl std::ops::AddAssign for Summary {
         self.list_handovers += other.list_handovers;
         self.rejoins += other.rejoins;
         self.lost_volumes += other.lost_volumes;
+        self.unusable_volumes += other.unusable_volumes;
+        self.older_volumes += other.older_volumes;
+        self.unusable_removals += other.unusable_removals;
+        self.unusable_rejoins += other.unusable_rejoins;
         self.replies += other.replies;
         self.unanswered += other.unanswered;
         self.reads += other.reads;

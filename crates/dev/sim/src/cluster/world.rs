@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use membership::start::Fault;
 use node::{Input, Role};
 use raft::{Index, MemberId};
-use replica::Classify as _;
+use replica::{Cause, Classify as _};
 
 use super::Summary;
 use super::backup::Backup;
@@ -183,7 +184,7 @@ impl World {
     }
 
     fn start(&mut self, id: u64) -> Result<(), String> {
-        if self.is_repairing(id) || !self.fleet.may_start(id, self.now_ms()) {
+        if !self.fleet.may_start(id, self.now_ms()) || self.is_repairing(id) {
             return Ok(());
         }
         let mutation = self.mutation;
@@ -208,6 +209,8 @@ impl World {
         }
         member.log_model.check_start(&started.restored).map_err(with_member)?;
         member.log_model.reset(&started.restored);
+        // A received snapshot can take the place of a destroyed database.
+        member.fault = None;
         member.draw_weights(&mut self.rng);
         member.next_tick_ms = self.ledger.leases.now_ms + self.rng.below(TICK_MS);
         let seed = self.rng.next() >> 24;
@@ -428,7 +431,18 @@ impl World {
                 if self.members[&id].is_betrayed
                     && self.standing(id).is_some_and(|own| own.past.loss.is_some()) =>
             {
-                self.remove_process(id, Departure::DiskLost);
+                if self.fleet.is_used() {
+                    self.end_process(id);
+                    self.members.entry(id).and_modify(|member| member.fault = Some(Fault::Outdated));
+                    self.begin_wait(id, Fault::Outdated);
+                } else {
+                    self.remove_process(id, Departure::DiskLost);
+                }
+                return Ok(());
+            }
+            Halt::Damaged(Cause::DamagedLog, _) if self.members[&id].fault == Some(Fault::DamagedLog) => {
+                self.end_process(id);
+                self.begin_wait(id, Fault::DamagedLog);
                 return Ok(());
             }
             Halt::Violation(what) => return Err(format!("member {id}: {what}")),

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use membership::Step;
+use membership::{Removal, Step};
 use raft::ConfState;
 
 use super::{HOLD_MS, HOSTS, host_of};
@@ -24,11 +24,17 @@ pub(super) struct Truth {
     pub listed: BTreeSet<u64>,
     /// The hosts that had the same file and have answered at their own address.
     pub heard: BTreeMap<u64, Condition>,
+    /// The members that have answered, and in whose data nobody has found damage.
+    pub sound: BTreeSet<u64>,
 }
 
 impl Truth {
     fn runs(&self, id: u64) -> bool {
         self.heard.get(&host_of(id)) == Some(&Condition::Runs(id))
+    }
+
+    fn is_unusable(&self, id: u64) -> bool {
+        self.heard.get(&host_of(id)) == Some(&Condition::Unusable(id))
     }
 
     fn is_empty(&self, host: u64) -> bool {
@@ -39,8 +45,8 @@ impl Truth {
 /// Checks the steps of one process.
 #[derive(Default)]
 pub(super) struct StepChecker {
-    /// Since when each member has been empty, or omitted by all who stay.
-    dispensable_ms: BTreeMap<u64, u64>,
+    /// Since when each member has been empty, unusable, or omitted by all who stay.
+    dispensable_ms: BTreeMap<(u64, Removal), u64>,
 }
 
 impl StepChecker {
@@ -48,9 +54,20 @@ impl StepChecker {
         let ids = || conf.voters.iter().chain(&conf.learners).map(|id| id.0);
         let is_listed = |id: &u64| truth.listed.contains(&host_of(*id));
         let all_agree = ids().filter(is_listed).all(|id| truth.heard.contains_key(&host_of(id)));
+        let has_sound_quorum =
+            conf.voters.iter().filter(|id| truth.sound.contains(&id.0)).count() > conf.voters.len() / 2;
+        let reason_to_remove = |id: u64| {
+            if !is_listed(&id) {
+                all_agree.then_some(Removal::Omitted)
+            } else if truth.is_unusable(id) {
+                has_sound_quorum.then_some(Removal::Unusable)
+            } else {
+                truth.is_empty(host_of(id)).then_some(Removal::Empty)
+            }
+        };
         self.dispensable_ms = ids()
-            .filter(|id| if is_listed(id) { truth.is_empty(host_of(*id)) } else { all_agree })
-            .map(|id| (id, self.dispensable_ms.get(&id).copied().unwrap_or(now_ms)))
+            .filter_map(|id| Some((id, reason_to_remove(id)?)))
+            .map(|reason| (reason, self.dispensable_ms.get(&reason).copied().unwrap_or(now_ms)))
             .collect();
 
         let is_justified = match step {
@@ -59,8 +76,8 @@ impl StepChecker {
                 truth.listed.iter().any(|host| new.name == format!("m{host}") && truth.is_empty(*host))
             }
             Step::Promote(id) | Step::HandOver(id) => is_listed(id) && truth.runs(*id),
-            Step::Remove(id, _) => {
-                self.dispensable_ms.get(id).is_some_and(|since_ms| now_ms >= since_ms + HOLD_MS)
+            Step::Remove(id, removal) => {
+                self.dispensable_ms.get(&(*id, *removal)).is_some_and(|since_ms| now_ms >= since_ms + HOLD_MS)
             }
         };
         let has_majority = conf.voters.iter().filter(|id| truth.runs(id.0)).count() > conf.voters.len() / 2;
@@ -81,8 +98,8 @@ impl World {
         }
     }
 
-    /// Ends the faults of the hosts, and checks that the voters become those of the list. Returns false if a lost volume
-    /// has cost the quorum.
+    /// Ends the faults of the hosts, and checks that the voters become those of the list. Returns false if lost or
+    /// damaged data has cost the quorum.
     pub fn converge_on_list(&mut self) -> Result<bool, String> {
         if !self.fleet.is_used() {
             return Ok(true);
@@ -98,8 +115,11 @@ impl World {
         for _ in 0..3 * HOSTS {
             let before = self.ledger.conf_changes();
             if !self.converge(&when, |world| world.follows_list() || world.ledger.conf_changes() > before)? {
-                return match self.summary.lost_volumes {
-                    0 => Err("the quorum is lost although no volume is".into()),
+                return match self.summary.lost_volumes
+                    + self.summary.unusable_volumes
+                    + self.summary.damaged_databases
+                {
+                    0 => Err("the quorum is lost although all data is intact".into()),
                     _ => Ok(false),
                 };
             }
@@ -110,7 +130,7 @@ impl World {
         Err("the membership keeps changing after the faults".into())
     }
 
-    fn follows_list(&self) -> bool {
+    pub(super) fn follows_list(&self) -> bool {
         let as_voter = |host: &u64| Some((self.process_on(*host)?.id(), false));
         let wanted: Option<BTreeMap<u64, bool>> = self.fleet.newest().hosts.iter().map(as_voter).collect();
         wanted.as_ref() == Some(&self.ledger.latest_model().members)

@@ -38,7 +38,9 @@ impl World {
                     self.cut_power(id);
                 }
             }
-            10..=12 if self.process_on(host).is_some() && !self.keeps_volume(id) => {
+            10..=12
+                if self.process_on(host).is_some() && !self.keeps_volume(id) && !self.keeps_good_copy(id) =>
+            {
                 if self.ledger.latest_model().members.get(&id) == Some(&false) {
                     return self.lose_disk(id);
                 }
@@ -54,7 +56,7 @@ impl World {
         let mut hosts = self.fleet.newest().hosts.clone();
         for _ in 0..=self.rng.below(3) {
             let host = 1 + self.rng.below(HOSTS);
-            if !hosts.insert(host) && hosts.len() > 1 {
+            if !hosts.insert(host) && hosts.len() > 1 && !self.keeps_good_copy(host) {
                 hosts.remove(&host);
             }
         }
@@ -72,9 +74,16 @@ impl World {
         if !self.fleet.is_used() {
             return false;
         }
+        if self.damage.is_some() && !self.has_intact_quorum_without(id) {
+            return true;
+        }
         let is_voter = self.ledger.latest_model().members.get(&id) == Some(&false);
         let is_known = self.remaining_members().iter().all(|other| self.knows_start_of(host_of(*other), id));
-        self.summary.lost_volumes >= LOST_VOLUMES_MAX || (is_voter && !is_known)
+        self.summary.lost_volumes >= LOST_VOLUMES_MAX || !self.may_be_replaced(id) || (is_voter && !is_known)
+    }
+
+    pub(super) fn may_be_replaced(&self, id: u64) -> bool {
+        self.fleet.hosts[&host_of(id)].losses < LOST_VOLUMES_MAX
     }
 
     /// Sometimes cuts the power of a host during the step that it has just begun.

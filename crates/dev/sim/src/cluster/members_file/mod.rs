@@ -5,6 +5,7 @@
 mod checks;
 mod faults;
 mod rounds;
+mod unusable;
 mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,6 +52,8 @@ struct Host {
     /// The member that the volume has or last had.
     id: u64,
     has_data: bool,
+    /// How often its files were lost or made unusable.
+    losses: u64,
     file: File,
     /// The file is not updated until this time.
     stale_until_ms: u64,
@@ -82,7 +85,10 @@ impl Fleet {
     /// Returns whether the host of a member is up, and has decided to run it.
     pub fn may_start(&self, id: u64, now_ms: u64) -> bool {
         let host = self.hosts.get(&host_of(id));
-        host.is_none_or(|host| host.has_data && host.id == id && host.down_until_ms <= now_ms)
+        host.is_none_or(|host| {
+            let is_waiting = !host.has_data || host.task.waiting.has_unusable_files();
+            !is_waiting && host.id == id && host.down_until_ms <= now_ms
+        })
     }
 
     pub fn receive(&mut self, id: u64, reply: &Reply) {
@@ -111,13 +117,15 @@ impl World {
             }
 
             let host = self.fleet.host(number);
+            let is_waiting = host.task.waiting.has_unusable_files();
             match self.members.get(&host.id).filter(|_| host.has_data) {
                 Some(member) if member.departure == Some(Departure::DiskLost) => {
                     self.summary.lost_volumes += 1;
+                    host.losses += 1;
                     host.has_data = false;
                     host.task = Task::default();
                 }
-                Some(member) if member.departure.is_none() && member.process.is_none() => {
+                Some(member) if member.departure.is_none() && member.process.is_none() && !is_waiting => {
                     host.task = Task::default();
                 }
                 Some(member) if member.paused_until_ms > now_ms => {}

@@ -16,7 +16,7 @@ use super::{HOLD_MS, HOSTS, ID_STRIDE, host_of};
 use crate::boot::{CLUSTER, Identity, member_info};
 use crate::cluster::member::Departure;
 use crate::cluster::world::World;
-use crate::process::Reply;
+use crate::process::{Process, Reply};
 
 const INTERVAL_MS: u64 = 100;
 const SETTLED_INTERVAL_MS: u64 = 10 * INTERVAL_MS;
@@ -29,7 +29,7 @@ pub(super) enum Phase {
     Sleeping,
     /// The answers on their way let an empty host start as this member.
     Starting(Identity),
-    /// The answers on their way let a removed member give up its files.
+    /// The answers on their way let a stopped member give up its files.
     Rejoining,
     Asking(View, Truth),
     /// The leader waits for the linearizable read with this id.
@@ -75,7 +75,7 @@ impl World {
         let next = match std::mem::take(&mut task.phase) {
             Phase::Sleeping => self.begin_round(host)?,
             Phase::Starting(identity) => self.start_empty(identity),
-            Phase::Rejoining => self.set_files_aside(host)?,
+            Phase::Rejoining => self.set_files_aside(host),
             Phase::Asking(view, truth) => {
                 let id = self.clients.id();
                 self.process_on_mut(host).into_iter().for_each(|process| process.read(id, "any".into()));
@@ -185,6 +185,7 @@ impl World {
 
     /// Asks the listed hosts and the `further` ones for their reports.
     pub(super) fn ask(&mut self, host: u64, further: &BTreeSet<u64>) -> (Answers, Truth) {
+        let is_sound = |process: &Process| !process.applier.database().standing().is_suspect();
         let mut answers = Answers::default();
         let mut truth = Truth { listed: self.fleet.hosts[&host].file.hosts.clone(), ..Truth::default() };
         for asked in &truth.listed | further {
@@ -194,6 +195,9 @@ impl World {
             answers.0.insert(member_info(asked).peer_urls, answer);
 
             let other = &self.fleet.hosts[&asked];
+            if reached == Some(asked) && self.process_on(asked).is_some_and(is_sound) {
+                truth.sound.insert(other.id);
+            }
             if reached == Some(asked) && other.file.hosts == truth.listed {
                 truth.heard.insert(asked, self.condition_of(asked));
             }
@@ -280,7 +284,8 @@ impl World {
             }
             Step::Remove(id, removal) => {
                 match removal {
-                    Removal::Empty | Removal::Unusable => self.summary.list_replacements += 1,
+                    Removal::Unusable => self.summary.unusable_removals += 1,
+                    Removal::Empty => self.summary.list_replacements += 1,
                     Removal::Omitted => self.summary.list_removals += 1,
                 }
                 (ConfChangeKind::RemoveNode, id, Vec::new())

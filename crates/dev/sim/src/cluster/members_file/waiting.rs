@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use membership::start::{Action, Fault, Files, NewCluster, Objection, Situation, Table};
 use membership::{History, Listed};
+use replica::Finding;
 
 use super::rounds::{Phase, Task};
 use super::{HOLD_MS, HOSTS, host_of};
@@ -39,21 +40,30 @@ fn listed(host: u64) -> Listed {
 impl World {
     /// Lets the host of a stopped member wait, because its files have this `fault`.
     pub fn begin_wait(&mut self, id: u64, fault: Fault) {
-        let files = Files::Unusable(fault, self.read_history(id));
+        let files = self.inspect_files(id, fault);
         self.trace(id, || format!("--- waits with {files:?}"));
         let task = &mut self.fleet.host(host_of(id)).task;
         *task = Task::default();
         task.waiting.files = files;
     }
 
-    fn read_history(&self, id: u64) -> History {
+    /// Describes the files as `engine/src/bootstrap/unusable.rs` does.
+    fn inspect_files(&self, id: u64, fault: Fault) -> Files {
         // A power loss that is scheduled must not fail these reads.
         let disk = self.members[&id].disk.copy_after_crash(id);
         let database = boot::database(&disk);
         let mut history = History::of_log(&wal::Wreck::read(&disk, WAL_DIR.as_ref()).unwrap_or_default());
         history.beginning.origin = database.origin(WAL_DIR.as_ref());
         history.beginning.first_request = database.stored_history();
-        history
+        if fault == Fault::DamagedLog
+            && let Ok(Ok(stored)) = database.open().map(|backend| store::Inspection::of(&backend))
+        {
+            history.add_database(&stored, &member_info(host_of(id)).name);
+        }
+
+        let is_disputed =
+            database.stored_findings().is_ok_and(|findings| findings.contains(&Finding::Disputed));
+        Files::Unusable(if is_disputed && fault != Fault::Removed { Fault::Conflict } else { fault }, history)
     }
 
     /// Returns what a host knows before it asks the others.
@@ -99,6 +109,11 @@ impl World {
         let id = self.fleet.hosts[&host].id;
         if self.fleet.hosts[&host].has_data && !self.fleet.hosts[&host].task.waiting.has_unusable_files() {
             self.begin_wait(id, Fault::Removed);
+        }
+        if self.needs_operator(host) {
+            self.trace(id, || "--- the operator empties the volume".into());
+            self.remove_process(id, Departure::DiskLost);
+            return Ok(Phase::Sleeping);
         }
         if self.lists_only_removed_members(host) {
             // It knows nobody to ask, so a person empties it, as its log says.
@@ -146,30 +161,50 @@ impl World {
             Action::Join { id, .. } if !own.has_data => {
                 Ok(Phase::Starting(Identity { member: id, initial_members: 0, ..first }))
             }
+            Action::Restart if own.has_data => {
+                self.fleet.host(host).task = Task::default();
+                Ok(Phase::Sleeping)
+            }
+            Action::AskForReplacement { id, .. } if id == own.id => {
+                self.fleet.host(host).task.waiting.replace = Some(id);
+                Ok(Phase::Sleeping)
+            }
+            Action::SetAside(id) if !self.ledger.latest_model().removed.contains(&id) => {
+                Err(format!("member {id} gives up its files although it was not removed"))
+            }
             Action::SetAside(id) if id == own.id => Ok(Phase::Rejoining),
             _ => Err(format!("{action:?} does not follow from {situation:?}")),
         }
     }
 
+    /// Returns whether the faults have ended, and a host has files that only a person may give up.
+    fn needs_operator(&self, host: u64) -> bool {
+        let own = &self.fleet.hosts[&host];
+        let Files::Unusable(fault, history) = &own.task.waiting.files else { return false };
+        let is_unclear = *fault == Fault::Conflict || history.id.is_none();
+        is_unclear && !self.faults_enabled && self.has_intact_quorum_without(own.id)
+    }
+
     fn lists_only_removed_members(&self, host: u64) -> bool {
         let is_removed = |host: &u64| {
             let other = &self.fleet.hosts[host];
-            other.has_data && self.members[&other.id].departure == Some(Departure::Removed)
+            other.task.waiting.has_unusable_files() && self.ledger.latest_model().removed.contains(&other.id)
         };
         let listed = &self.fleet.hosts[&host].file.hosts;
         listed.contains(&host) && listed.iter().all(is_removed)
     }
 
-    pub(super) fn set_files_aside(&mut self, host: u64) -> Result<Phase, String> {
+    pub(super) fn set_files_aside(&mut self, host: u64) -> Phase {
         let id = self.fleet.hosts[&host].id;
-        if !self.ledger.latest_model().removed.contains(&id) {
-            return Err(format!("member {id} gives up its files although it was not removed"));
+        if self.members[&id].departure.is_none() {
+            self.summary.unusable_rejoins += 1;
+            self.remove_process(id, Departure::Removed);
         }
         self.trace(id, || "sets its files aside".into());
         self.summary.rejoins += 1;
         self.fleet.host(host).has_data = false;
         self.fleet.host(host).task = Task::default();
-        Ok(Phase::Sleeping)
+        Phase::Sleeping
     }
 
     /// Returns the id of the cluster that a host would bootstrap. Each list has its own.
@@ -187,6 +222,7 @@ impl World {
             member.lost_log = old.log_model;
         }
         self.members.insert(id, member);
+        self.damage.iter_mut().for_each(|damage| damage.forget(id));
 
         let host = self.fleet.host(host_of(id));
         host.id = id;
