@@ -77,9 +77,12 @@ pub trait Source {
     fn emulation(&self) -> Arc<store::Emulation> {
         Arc::default()
     }
-    /// Returns whether this member may continue a timeline of its history that ends at `index`. The timeline must be
-    /// its own, and a restore must give the later entries the results that they had here.
-    fn may_continue_after(&mut self, _index: u64) -> Result<bool, Error> {
+    /// Returns whether this member may be a copy, and a timeline that ends at `index` that of its original.
+    fn may_be_copied_after(&self, _index: u64) -> bool {
+        false
+    }
+    /// Returns whether a restore is sure to give the entries after `index` the results that they had on this member.
+    fn is_replayable_after(&mut self, _index: u64) -> Result<bool, Error> {
         Ok(true)
     }
     /// Pins a copy of the database that contains all entries applied so far. Replaces the previous copy.

@@ -74,7 +74,8 @@ impl Shipper {
                     found.other = found.other.max(Some((end.reached.revision, timeline)));
                     continue;
                 }
-                History::Same if source.may_continue_after(index)? => self.head = Some(end.clone()),
+                History::Same | History::Unknown if source.may_be_copied_after(index) => continue,
+                History::Same if source.is_replayable_after(index)? => self.head = Some(end.clone()),
                 // A member that has caught up from a snapshot has nothing to add to a timeline that ends with its state.
                 History::Unknown if end.reached.has_state_of(source.mark()?) => {}
                 History::Same | History::Unknown => {

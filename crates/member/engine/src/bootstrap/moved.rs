@@ -13,7 +13,7 @@ use crate::peer::client::Dialer;
 /// # Errors
 /// [`Error::Moved`], if the member may be a copy.
 pub fn check(config: &Settings, id: u64, stored: &Members, dialer: &Dialer) -> Result<(), Error> {
-    if config.members_file.is_empty() || !config.has_own_peer_urls() {
+    if config.members_file.is_empty() {
         return Ok(());
     }
     let advertised = Vec::from_iter(config.advertise_peer_urls.iter().map(ToString::to_string));
@@ -28,12 +28,16 @@ pub fn check(config: &Settings, id: u64, stored: &Members, dialer: &Dialer) -> R
 
     // A member that has just joined has not stored itself yet.
     let Some(own) = stored.list.get(&id) else { return Ok(()) };
-    let keeps_a_url = advertised.iter().any(|url| own.peer_urls.contains(url));
-    if keeps_a_url
-        || initial::same_addresses(&advertised, &own.peer_urls, tls::net::lookup_blocking, &|_, _| false)
-            == Ok(true)
-    {
+    if is_at(config, &own.peer_urls) {
         return Ok(());
     }
     Err(Error::Moved { advertised: advertised.join(","), stored: own.peer_urls.join(",") })
+}
+
+/// Returns whether `urls` lead to this member, as far as its settings tell. Blocks to resolve names.
+pub(super) fn is_at(config: &Settings, urls: &[String]) -> bool {
+    let advertised = Vec::from_iter(config.advertise_peer_urls.iter().map(ToString::to_string));
+    !config.has_own_peer_urls()
+        || advertised.iter().any(|url| urls.contains(url))
+        || initial::same_addresses(&advertised, urls, tls::net::lookup_blocking, &|_, _| false) == Ok(true)
 }

@@ -18,7 +18,7 @@ use tokio::time::sleep;
 use super::objection::{self, BackupProbe};
 use super::rescue::{self, Preview};
 use super::unusable::{self, Listing};
-use super::{Error, StartError, join, new_cluster, old_peers, own_member};
+use super::{Error, StartError, join, moved, new_cluster, old_peers, own_member};
 use crate::listeners::BoundListener;
 use crate::members_file::{self, Attempts};
 use crate::peer::client::Dialer;
@@ -155,7 +155,12 @@ impl Wait<'_> {
                 list.entries().iter().filter(|listed| listed.name != config.name).cloned().collect();
         }
 
-        if matches!(self.obstacle, Obstacle::Unusable { fault: Fault::Moved, .. }) {
+        let is_elsewhere =
+            |listed: &Listed| listed.name == config.name && !moved::is_at(&config, &listed.peer_urls);
+        if let Obstacle::Unusable { fault, .. } = self.obstacle
+            && (fault == Fault::Moved
+                || situation.own_list().is_some_and(|list| list.entries().iter().any(is_elsewhere)))
+        {
             // The list of a copy may be that of its original.
             situation.others.clear();
         }

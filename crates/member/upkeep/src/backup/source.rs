@@ -132,11 +132,12 @@ impl Source for MemberSource<'_> {
         self.engine.store().emulation()
     }
 
+    fn may_be_copied_after(&self, index: u64) -> bool {
+        index < self.own_index_min
+    }
+
     /// Before the switch to Balsa, an older Go etcd may have executed a txn that a restore would refuse.
-    fn may_continue_after(&mut self, mut index: u64) -> Result<bool, Error> {
-        if index < self.own_index_min {
-            return Ok(false);
-        }
+    fn is_replayable_after(&mut self, mut index: u64) -> Result<bool, Error> {
         let switch = self.engine.database().last_switch();
         let switch = switch.map_err(|error| Error::Failed(format!("{error}; check the data directory")))?;
         let now = self.mark()?;
