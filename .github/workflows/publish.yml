@@ -62,7 +62,7 @@ jobs:
           version=${TAG#v}
           image=ghcr.io/${GH_REPO,,}
           tar -xzf "balsa-$version.tgz"
-          sed -i "s,^  repository: balsa$,  repository: $image," balsa/values.yaml
+          sed -i "s,^  repository: balsa$,  repository: $image," balsa/values.yaml balsa/Chart.yaml
           helm package balsa --destination published
           helm template balsa "published/balsa-$version.tgz" | grep -F "image: \"$image:$version\""
           helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$GH_TOKEN"

@@ -7,3 +7,6 @@ appVersion: 0.1.3
 # The image has no shell, so the preStop hook needs the sleep action.
 kubeVersion: ">=1.30.0-0"
 keywords: [etcd, key-value, raft]
+annotations:
+  # The default of image.repository.
+  repository: balsa

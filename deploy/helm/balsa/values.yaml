@@ -10,7 +10,7 @@ clusterState: ""
 # The code for disaster recovery that the logs offer after the loss of most or all volumes, or damage to the only one.
 rescue: ""
 
-# A parent chart shares these values. image.registry and persistence.storageClass take precedence.
+# A parent chart shares these values. A registry that you name under image, and persistence.storageClass, win.
 global:
   imageRegistry: ""
   # These are added to imagePullSecrets.

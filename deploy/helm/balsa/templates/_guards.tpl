@@ -154,6 +154,7 @@ is listed or ready. A removed member is not ready.
   {{- end }}
   {{- $pods := max $listed (dig "spec" "replicas" 0 $live) }}
   {{- $upgrade := printf "helm upgrade -n %s %s CHART --reset-then-reuse-values" .Release.Namespace .Release.Name }}
+  {{- $prefix := include "balsa.valuePrefix" . }}
   {{- $surplus := list }}
   {{- range untilStep $replicas (int $pods) 1 }}
     {{- $surplus = append $surplus (printf "pod/%s-%d" $name .) }}
@@ -161,9 +162,9 @@ is listed or ready. A removed member is not ready.
   {{- fail (join "\n" (list
     (printf "replicaCount=%d would lose the quorum: it leaves %d of %d voters ready." $replicas $stayingReady $voters)
     "Get the pods that stay ready, and let the cluster remove the other members before their pods stop:"
-    (printf "  %s --set replicaCount=%d,memberCount=%d" $upgrade $pods $replicas)
+    (printf "  %s --set %sreplicaCount=%d,%smemberCount=%d" $upgrade $prefix $pods $prefix $replicas)
     (printf "  kubectl wait -n %s --for=condition=Ready=false --timeout=10m %s" .Release.Namespace (join " " $surplus))
-    (printf "  %s --set replicaCount=%d,memberCount=0" $upgrade $replicas)
+    (printf "  %s --set %sreplicaCount=%d,%smemberCount=0" $upgrade $prefix $replicas $prefix)
   )) }}
 {{- end }}
 
@@ -173,7 +174,7 @@ is listed or ready. A removed member is not ready.
   {{- fail (cat
     (printf "This upgrade restarts pods while only %d of %d voters stay ready, which would lose the quorum." $stayingReady $voters)
     "Wait until all pods are ready, and shrink in a separate upgrade. If an unready pod needs this change,"
-    "add --set updateStrategy.type=OnDelete, and delete that pod first."
+    (printf "add --set %supdateStrategy.type=OnDelete, and delete that pod first." (include "balsa.valuePrefix" .))
   ) }}
 {{- end }}
 {{- end }}

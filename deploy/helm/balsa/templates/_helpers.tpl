@@ -36,15 +36,18 @@ annotations:
 {{- end }}
 {{- end }}
 
+{{/* A registry that the user has written into the repository wins over the global one. That of a published chart does not. */}}
 {{- define "balsa.image" -}}
 {{- $image := .Values.image }}
 {{- $repository := $image.repository }}
-{{- $registry := $image.registry | default (.Values.global).imageRegistry | default "" | trimSuffix "/" }}
+{{- $host := "^(localhost|[^/]*[.:][^/]*)/" }}
+{{- $isChosen := and (regexMatch $host $repository) (ne $repository (index .Chart.Annotations "repository")) }}
+{{- $registry := $image.registry | default (ternary "" (.Values.global).imageRegistry $isChosen) | default "" | trimSuffix "/" }}
 {{- if and $registry (not (hasPrefix (print $registry "/") $repository)) }}
-  {{- $path := regexReplaceAll "^(localhost|[^/]*[.:][^/]*)/" $repository "" }}
+  {{- $path := regexReplaceAll $host $repository "" }}
   {{- $repository = print $registry "/" $path }}
 {{- end }}
-{{- $repository }}{{ with $image.digest }}@{{ . }}{{ else }}:{{ $image.tag | default $.Chart.AppVersion }}{{ end }}
+{{- $repository }}{{ with $image.digest }}@{{ . }}{{ else }}:{{ $image.tag | default $.Chart.AppVersion | toJson | trimAll "\"" }}{{ end }}
 {{- end }}
 
 {{/* Parent charts list their pull secrets either as names or as objects. */}}
@@ -79,6 +82,11 @@ annotations:
 {{/* Before 1.34, Kubernetes ignores minReadySeconds under the policy Parallel, so the readiness probe waits instead. */}}
 {{- define "balsa.readinessDelaySeconds" -}}
 {{ semverCompare "<1.34.0-0" .Capabilities.KubeVersion.Version | ternary (int .Values.minReadySeconds) 0 }}
+{{- end }}
+
+{{/* What precedes each value in a printed command. Without it, a command would change the parent chart. */}}
+{{- define "balsa.valuePrefix" -}}
+{{ if contains "/charts/" .Template.BasePath }}{{ .Chart.Name }}.{{ end }}
 {{- end }}
 
 {{- define "balsa.deletePodsCommand" -}}

@@ -1,10 +1,8 @@
 {{- include "balsa.checkValues" . }}
 {{- include "balsa.checkImmutableFields" . }}
-{{- if not (include "balsa.hasNeverStarted" .) }}
-  {{- include "balsa.checkPeerUrls" . }}
-  {{- include "balsa.checkQuorum" . }}
-  {{- include "balsa.checkShrink" . }}
-{{- end -}}
+{{- include "balsa.checkPeerUrls" . }}
+{{- include "balsa.checkQuorum" . }}
+{{- include "balsa.checkShrink" . -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
