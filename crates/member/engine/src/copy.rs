@@ -1,6 +1,35 @@
 //! Sends a pinned database: to a follower, to a member that repairs itself, to a client, or to a backup.
 //!
 //! The pages of a copy cannot be reused while it exists, so a transfer that stalls must end.
+//!
+//! # The path of a snapshot
+//!
+//! Steps 2 to 7 overlap, with bounded queues between their threads. Each other step waits for the one before it.
+//!
+//! | step | where | copy, pass or sync | why |
+//! |--:|---|---|---|
+//! | 1 | leader, `SnapshotSource` | pass over the branches | tells nodes from free pages |
+//! | 2 | leader, `PinnedCopy` | copy from the page cache into a zeroed chunk | a mapping would make the file resident |
+//! | 3 | leader, `SnapshotSource` | checksums of nodes and values | damage must not spread, and Go etcd checks none |
+//! | 4 | leader, peer thread | copy to the socket | |
+//! | 5 | receiver, peer thread | copy from the socket | |
+//! | 6 | receiver, `CopyWriter` | copy into the page cache | the later passes need no disk if the file fits in memory |
+//! | 7 | receiver, `CopyWriter` | one write to the disk, synced in steps | bounds the dirty pages |
+//! | 8 | receiver, `ReceivedDatabase` | sync of the last part | the WAL will refer to the file |
+//! | 9 | receiver, `Backend::open` | pass over the nodes, without values | checks the tree and the order of keys |
+//! | 10 | receiver, `Store::inspect` | checksums of nodes and values | a damaged or incomplete copy can still be refused |
+//! | 11 | receiver, `replica` | two renames; syncs of directory, `.snap` file, WAL and markers | a start can complete the installation |
+//! | 12 | receiver, `Backend::open` | step 9 again | finds the free pages |
+//! | 13 | receiver, apply thread | checksums of nodes, without values | gives the index, and the outline of a large file |
+//! | 14 | receiver, `Store::replace` | one commit | stores the index of the snapshot |
+//!
+//! Step 2 reads the disk if the file is not cached, as after a reboot and a start from the outline. A node that spans two
+//! chunks is read and checked with both. TLS adds a cipher pass and its buffers to steps 4 and 5. The passes release their
+//! mapped pages, but evict nothing from the page cache.
+//!
+//! The only deliberate pause precedes step 2, when commits are slow ([`replica::Pace`]). After step 14, the receiver
+//! applies the entries that it has missed, and serves. A comparison reads the values twice more on each member, at low
+//! priority: to hash them, and to check the tree.
 
 mod pacer;
 mod writer;
