@@ -13,7 +13,7 @@
 
 use mvcc::{CompactionRead, NextStep};
 use raft::{ConfChange, ConfState, Entry, Index, MemberId, Message, Role, Snapshot, SoftState, Term};
-use store::{ApplyError, ConfChangeOutcome, DecodedEntry, Outcome, Response, Store};
+use store::{ApplyError, ConfChangeOutcome, DecodedEntry, Outcome, Store};
 
 use crate::data::admission::Record;
 use crate::mutation::InjectedMutation;
@@ -130,8 +130,6 @@ pub struct Applier {
     idle_intervals: u32,
     /// Whether the caller calls [`Applier::compact`] repeatedly.
     is_compaction_scheduled: bool,
-    /// Revision of the last compaction whose client waits until the records are deleted.
-    physical_compaction: Option<i64>,
     /// Whether a defragmentation was started since the last output.
     starts_defragmentation: bool,
     /// Snapshots that wait for a commit, oldest first, each with the number of the buffer that must be committed.
@@ -176,7 +174,6 @@ impl Applier {
             interval_index: applied,
             idle_intervals: 0,
             is_compaction_scheduled: false,
-            physical_compaction: None,
             starts_defragmentation: false,
             snapshots: Vec::new(),
             flushes: Vec::new(),
@@ -260,9 +257,6 @@ impl Applier {
                 }
                 let what = "failed to apply a committed entry";
                 return Err(Fatal { what, error: error.to_string(), cause: (*kind).into() });
-            }
-            if let Ok(Response::Compaction { physical: true, revision, .. }) = &outcome.result {
-                self.physical_compaction = Some(*revision);
             }
             if self.awaits_first_request && !next.entry.data.is_empty() {
                 self.begin_history(&next.entry.data);
@@ -560,20 +554,6 @@ impl Applier {
             starts_compaction,
             starts_defragmentation: std::mem::take(&mut self.starts_defragmentation),
         })
-    }
-
-    /// Returns whether the running compaction may be slowed down: nothing waits for it, and both the quota and the
-    /// disk have room for the data to double meanwhile.
-    pub fn can_compaction_wait(&self) -> bool {
-        let file = self.store.reader();
-        let used_bytes = file.size_in_use_bytes();
-        let Database { disk, dir, .. } = &self.database;
-        let is_awaited = self.store.is_maintenance_overdue()
-            || self.store.is_defragmenting()
-            || self.physical_compaction.is_some_and(|revision| file.compaction_done() < revision);
-        !is_awaited
-            && file.quota_bytes().is_none_or(|quota| used_bytes < quota / 2)
-            && disk.free_bytes(dir).is_ok_and(|free| free > disk::with_reserve(used_bytes))
     }
 
     /// Processes at most `budget` records of a compaction. `read` passes its work to another thread. After an error the

@@ -42,11 +42,6 @@ impl<T> EventQueue<T> {
         self.streams -= 1;
     }
 
-    /// Returns whether a watch stream is open.
-    pub fn has_streams(&self) -> bool {
-        self.streams > 0
-    }
-
     /// Moves all `batches` into the queue, or leaves them to the caller if they must be dropped. `revision` is that of
     /// the last batch, and readers of the store must already see it. Returns whether the caller must wake the watch
     /// thread.

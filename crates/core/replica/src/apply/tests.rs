@@ -13,14 +13,10 @@ fn new_applier() -> Applier {
 }
 
 fn applier_on(disk: MemDisk) -> Applier {
-    applier_with(disk, store::Options::default())
-}
-
-fn applier_with(disk: MemDisk, store_options: store::Options) -> Applier {
     let options = backend::Options { growth_bytes: 32 << 10, map_min_bytes: 256 << 10, ..Default::default() };
     let database = Database::new(Arc::new(disk), "/snap".into(), options);
     database.create_dir().unwrap();
-    let store = Store::open(database.open().unwrap(), store_options).unwrap();
+    let store = Store::open(database.open().unwrap(), store::Options::default()).unwrap();
     let synced = SyncedIndex::default();
     synced.complete();
     Applier::new(store, database, BufferLimits { ops: 10, bytes: 1000, intervals: 3 }, Index(0), synced)
@@ -194,51 +190,4 @@ fn only_missed_entries_wait_for_an_overdue_compaction() {
     while step(&mut applier) == Compaction::Unfinished {}
     let due = Vec::from(deferred.take_due(applier.store()));
     assert!(matches!(due[..], [ApplyJob::Entries(_), ApplyJob::Control(ControlJob::TakeSnapshot)]));
-}
-
-#[test]
-fn compaction_can_wait_only_while_the_data_has_room_to_double() {
-    let used_bytes = new_applier().store().reader().size_in_use_bytes();
-    let doubled = 2 * used_bytes as i64;
-    for (quota_bytes, free_bytes, can_wait) in [
-        (doubled + 2, 1 << 30, true),
-        (doubled, 1 << 30, false),
-        (-1, 1 << 30, true),
-        (-1, used_bytes, false),
-    ] {
-        let disk = MemDisk::new(0);
-        let mut applier = applier_with(disk.clone(), store::Options { quota_bytes, ..Default::default() });
-        put_and_compact(&mut applier);
-        disk.leave_free(free_bytes);
-        assert_eq!(applier.can_compaction_wait(), can_wait, "quota {quota_bytes}, free {free_bytes}");
-    }
-}
-
-#[test]
-fn compaction_cannot_wait_before_another_one_or_a_defragmentation() {
-    for defragments in [false, true] {
-        let mut applier = new_applier();
-        put_and_compact(&mut applier);
-        assert!(applier.can_compaction_wait());
-        if defragments {
-            applier.store().start_defragment();
-        } else {
-            put_and_compact(&mut applier);
-        }
-        assert!(!applier.can_compaction_wait());
-    }
-}
-
-#[test]
-fn physical_compaction_cannot_wait_but_the_next_one_can() {
-    let mut applier = new_applier();
-    let put = Some(pb::PutRequest { key: "k".into(), ..Default::default() });
-    apply(&mut applier, pb::InternalRaftRequest { put, ..Default::default() });
-    let compaction = Some(pb::CompactionRequest { revision: 2, physical: true });
-    apply(&mut applier, pb::InternalRaftRequest { compaction, ..Default::default() });
-    assert!(!applier.can_compaction_wait());
-
-    while step(&mut applier) == Compaction::Unfinished {}
-    put_and_compact(&mut applier);
-    assert!(applier.can_compaction_wait());
 }

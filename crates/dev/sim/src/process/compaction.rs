@@ -44,10 +44,6 @@ impl Compactor {
         }
     }
 
-    fn is_cpu_short(&self) -> bool {
-        self.entry_cost_ms > 1
-    }
-
     pub(super) fn start(&mut self) {
         self.pace.start(self.clock);
         self.is_woken = true;
@@ -115,8 +111,6 @@ impl Process {
         compactor.deferred.record_step(progress);
         if !compactor.deferred.is_empty() {
             compactor.pace.hurry(compactor.clock);
-        } else if compactor.is_cpu_short() && self.applier.can_compaction_wait() {
-            compactor.pace.give_way(compactor.clock);
         }
         let wait = compactor.pace.wait_in_turn(progress, store, compactor.clock);
         compactor.clock += wait.unwrap_or_default();

@@ -20,7 +20,6 @@ use store::{ApplyError, ConfChangeOutcome};
 
 use super::background::Background;
 use super::compaction_log::CompactionLog;
-use super::cpu_pressure::CpuPressure;
 use super::mailbox::{Receiver, Sender};
 use super::{jobs, synced};
 use crate::applied::AppliedState;
@@ -98,7 +97,6 @@ pub struct State {
     buffers: Buffers,
     /// End of the commit interval, while one is running.
     interval_end: Option<Instant>,
-    cpu: CpuPressure,
     /// Start of the current compaction.
     compaction_begun: Option<Instant>,
     compaction_log: CompactionLog,
@@ -340,12 +338,6 @@ impl Apply {
         self.state.deferred.record_step(progress);
         if !self.state.deferred.is_empty() || self.is_compaction_awaited() {
             self.pace.hurry(self.epoch.elapsed());
-        } else if progress == Compaction::Unfinished
-            && self.hub.has_streams()
-            && self.state.cpu.is_short(start)
-            && self.applier.can_compaction_wait()
-        {
-            self.pace.give_way(self.epoch.elapsed());
         }
 
         let is_postponed = progress == Compaction::Postponed;

@@ -77,21 +77,19 @@ impl Cancellation {
     }
 }
 
-/// Lets the threads that serve requests and watches come before the calling thread.
-pub(super) fn lower_priority() {
-    // On Linux the nice value belongs to the thread. If it cannot be set, the work runs with normal priority.
-    // Elsewhere it belongs to the whole process.
-    if cfg!(target_os = "linux") {
-        let _ = rustix::process::nice(NICE);
-    }
-}
-
 impl Background {
     /// Creates a pool with one thread, which does all work if no more can be started.
     ///
     /// # Errors
     /// The thread cannot be started.
     pub fn new() -> std::io::Result<Background> {
+        let lower_priority = || {
+            // On Linux the nice value belongs to the thread. If it cannot be set, the work runs with normal priority.
+            // Elsewhere it belongs to the whole process.
+            if cfg!(target_os = "linux") {
+                let _ = rustix::process::nice(NICE);
+            }
+        };
         let pool = Pool::new("background", lower_priority);
         pool.reserve_thread()?;
         let cpus = crate::resources::cpus();

@@ -4,7 +4,6 @@ pub(crate) mod apply;
 pub mod background;
 pub(crate) mod commit;
 mod compaction_log;
-mod cpu_pressure;
 pub(crate) mod jobs;
 pub mod leases;
 pub(crate) mod mailbox;

@@ -20,8 +20,6 @@ pub fn run(
     stats: &Stats,
     failure: &Failure,
 ) {
-    // A follower that catches up from the WAL gets the CPU time that clients leave.
-    super::background::lower_priority();
     let mut jobs = Vec::new();
     let mut encoding_start = Instant::now();
     while !failure.is_set() {

@@ -194,11 +194,6 @@ impl Hub {
         batches.clear();
     }
 
-    /// Returns whether a watch stream is open.
-    pub(crate) fn has_streams(&self) -> bool {
-        self.shared.events.lock().has_streams()
-    }
-
     /// Reports that the store was replaced by a snapshot at `revision`. Watchers read missing events from the store.
     pub fn notify_restored(&self, revision: i64) {
         if self.shared.events.lock().push_missed(revision) {
