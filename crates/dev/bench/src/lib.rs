@@ -36,13 +36,16 @@
 //! - **The column *floor*** is the cost of messages and syncs alone, without TLS, HTTP/2, Raft or a database. For
 //!   `kubernetes-200`, three threads replicate 3 KB over loopback, sync it, and send an event each. Their latency
 //!   begins when a write is sent, not when it is due. For `quiet`, a put is one synced block.
+//!   For `large-values`, three threads replicate the values, and each writes them twice: to a log that is synced after
+//!   every four, and to a file that is synced at the end. For adding a member, as many bytes as Balsa's file has are
+//!   sent from memory, written once and synced at the end, without puts.
 //! - **`quiet`** reads the counters of the block device, so nothing else may write to that disk. Without counters, as
 //!   on tmpfs, overlayfs or Btrfs, it says so and has no rows.
 //! - **`apiserver-1` and `apiserver-3`** need `kube-apiserver` on the `PATH`. `--kine PATH` adds Kine to the first.
 //!
 //! `pods-2g` and `pods-30g` run one member with synthetic values of 10 to 20 KB, which LZ4 shrinks to about a third.
 //! `--gigabytes` sets another size. With less free space than 2.6 times the size, the learner is added after the fill
-//! instead of at the end. With less than 1.7 times, the scenario is skipped.
+//! instead of at the end. With less than 1.7 times, the scenario is skipped. `join-2g` has only the fill and the learner.
 // The macros of `cli` replace std's `println!` and related macros.
 #[macro_use]
 extern crate cli;

@@ -5,7 +5,7 @@ use crate::scenario::{GROUPS, SCENARIOS, Stage};
 use crate::{Result, results};
 
 pub const USAGE: &str = "\
-cargo xtask bench [options] [scenario …]     all scenarios except pods-*, unless some are named
+cargo xtask bench [options] [scenario …]     all scenarios except join-2g and pods-*, unless some are named
 
   `kubernetes`, `apiserver`,  `failover` and `flood` stand for all scenarios whose names start with them.
 
@@ -18,14 +18,14 @@ cargo xtask bench [options] [scenario …]     all scenarios except pods-*, unle
   --flag FLAG      pass a flag to Balsa, but not to the other server; may be repeated.
                    {dir} stands for the temporary directory of the cluster
   --alone          measure only Balsa
-  --no-floor       do not measure the floor of kubernetes-200 and quiet
+  --no-floor       do not measure the floors: the cost of messages and syncs alone
   --rounds N       rounds per server (default: 2); slow scenarios have half as many.
                    From 6 rounds on, ratios have a 95 % confidence interval
   --short          one round with a tenth of the operations
   --tls            encrypt all connections; clients and members authenticate with certificates
   --keys N         number of keys in scenarios with many keys (default: 1000000);
-                   the files of pods-* are scaled in proportion
-  --gigabytes N    size of the data of pods-*, instead of that in their names
+                   the files of join-2g and pods-* are scaled in proportion
+  --gigabytes N    size of the data of join-2g and pods-*, instead of that in their names
   --dir DIR        directory for data, on a real disk (default: the system's temporary directory)
   --json FILE      write all results of all rounds, after each scenario
   --markdown       print the table as Markdown

@@ -154,7 +154,12 @@ impl Run<'_> {
             }
         }
         for (scenario, options) in batch.iter().filter(|(_, options)| options.floor) {
-            if let Some(result) = floor::measure(scenario.name, options) {
+            let mut samples = self.report.samples.iter();
+            let sample = samples.find(|sample| {
+                sample.scenario == scenario.name && sample.server == 0 && sample.round == round
+            });
+            let of_balsa = sample.map(|sample| sample.figures.clone()).unwrap_or_default();
+            if let Some(result) = floor::measure(scenario.name, options, &of_balsa) {
                 self.record(scenario.name, FLOOR, round, result);
             }
         }

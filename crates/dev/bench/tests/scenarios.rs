@@ -10,6 +10,16 @@ const BENCH: &str = env!("CARGO_BIN_EXE_balsa-bench");
 
 /// Runs one scenario on Balsa, and returns a function that looks up its figures.
 fn measure(args: &[&str]) -> impl Fn(&str) -> f64 + use<> {
+    let report = run(args);
+    move |name| figure_of(&report["samples"][0], name)
+}
+
+fn figure_of(sample: &serde_json::Value, name: &str) -> f64 {
+    sample["figures"][name][0].as_f64().unwrap_or_else(|| panic!("{name}: {sample}"))
+}
+
+/// Runs one scenario on Balsa, and returns the report.
+fn run(args: &[&str]) -> serde_json::Value {
     let dir = tempfile::tempdir().unwrap();
     let json = dir.path().join("report.json");
     let mut command = process::command(BENCH);
@@ -17,10 +27,7 @@ fn measure(args: &[&str]) -> impl Fn(&str) -> f64 + use<> {
     command.arg("--dir").arg(dir.path()).arg("--json").arg(&json).args(args);
     let output = process::output(&mut command, "").unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let report: serde_json::Value = serde_json::from_slice(&std::fs::read(json).unwrap()).unwrap();
-    move |name| {
-        report["samples"][0]["figures"][name][0].as_f64().unwrap_or_else(|| panic!("{name}: {report}"))
-    }
+    serde_json::from_slice(&std::fs::read(json).unwrap()).unwrap()
 }
 
 #[test]
@@ -37,6 +44,16 @@ fn failover_kills_leaders_and_finds_all_acknowledged_writes() {
     let figure = measure(&["failover-3"]);
     assert_eq!(figure("kills"), 5.0);
     assert!(figure("acknowledged writes, all found on every member") >= 5.0);
+}
+
+#[test]
+fn large_values_and_a_new_member_have_a_floor() {
+    for (scenario, name) in [("large-values", "duration, s"), ("join-2g", "adding a member, s")] {
+        let report = run(&[scenario, "--gigabytes", "0.005"]);
+        let samples = &report["samples"];
+        assert_eq!(samples[1]["server"], "floor");
+        assert!(figure_of(&samples[0], name) > 0.0 && figure_of(&samples[1], name) > 0.0, "{scenario}");
+    }
 }
 
 #[test]

@@ -3,11 +3,20 @@ use std::fs::File;
 use std::io::{Result, Seek, Write};
 use std::path::Path;
 
-const BLOCK_BYTES: usize = 4096;
+pub const BLOCK_BYTES: usize = 4096;
 
 /// Aligned for direct I/O.
 #[repr(align(4096))]
 struct Block([u8; BLOCK_BYTES]);
+
+/// Turns on direct I/O, if the file system supports it.
+#[cfg(target_os = "linux")]
+pub fn bypass_page_cache(file: &File) {
+    let _ = nix::fcntl::fcntl(file, nix::fcntl::FcntlArg::F_SETFL(nix::fcntl::OFlag::O_DIRECT));
+}
+
+#[cfg(not(target_os = "linux"))]
+pub fn bypass_page_cache(_: &File) {}
 
 pub struct Log {
     file: File,
@@ -21,9 +30,7 @@ impl Log {
         file.write_all(&vec![0; entries as usize * BLOCK_BYTES])?;
         crate::files::evict(&file)?;
         file.rewind()?;
-        // A file system without direct I/O refuses this, and the page cache is used.
-        #[cfg(target_os = "linux")]
-        let _ = nix::fcntl::fcntl(&file, nix::fcntl::FcntlArg::F_SETFL(nix::fcntl::OFlag::O_DIRECT));
+        bypass_page_cache(&file);
         Ok(Log { file, block: Box::new(Block([1; BLOCK_BYTES])) })
     }
 

@@ -1,4 +1,5 @@
 //! The floor of a scenario: the cost of its messages and syncs alone, without TLS, HTTP/2, Raft or a database.
+mod bulk;
 mod log;
 mod replica;
 
@@ -11,16 +12,38 @@ use crate::load::histogram;
 use crate::open_loop::until;
 use crate::options::Options;
 use crate::report::Figure;
+use crate::scenario::cluster::{LARGE_CLIENTS, LARGE_PUTS, LARGE_VALUE_BYTES};
+use crate::scenario::pods::{JOIN_GIGABYTES, JOIN_SECONDS};
 use crate::scenario::{CPU_MICROS, micros, quantile_ms, settle};
 use crate::{Result, device};
 
 /// Measures the floor of a scenario, if it has one. The figures have the names of those of the scenario.
-pub fn measure(scenario: &str, options: &Options) -> Option<Result<Vec<Figure>>> {
+/// `of_balsa` has the figures of Balsa in the same round.
+pub fn measure(scenario: &str, options: &Options, of_balsa: &[Figure]) -> Option<Result<Vec<Figure>>> {
     match scenario {
         "kubernetes-200" => Some(replicated_writes(options)),
         "quiet" => Some(quiet_puts(options)),
+        "large-values" => Some(large_values(options)),
+        "join-2g" | "pods-2g" | "pods-30g" => {
+            let file = of_balsa.iter().find(|figure| figure.name == JOIN_GIGABYTES)?;
+            Some(add_member(options, file.value))
+        }
         _ => None,
     }
+}
+
+/// At best, one sync of the log covers a put of each client.
+fn large_values(options: &Options) -> Result<Vec<Figure>> {
+    let batches = options.scaled(LARGE_PUTS).div_ceil(LARGE_CLIENTS as u64);
+    settle(&options.dir, Duration::from_millis(500))?;
+    let took = bulk::replicate(&options.dir, batches, LARGE_CLIENTS * LARGE_VALUE_BYTES)?;
+    Ok(vec![Figure::less("duration, s", took.as_secs_f64())])
+}
+
+fn add_member(options: &Options, gigabytes: f64) -> Result<Vec<Figure>> {
+    settle(&options.dir, Duration::from_millis(500))?;
+    let took = bulk::send_snapshot(&options.dir, (gigabytes * 1e9) as u64)?;
+    Ok(vec![Figure::less(JOIN_SECONDS, took.as_secs_f64())])
 }
 
 /// Yields `count` times at a fixed rate, each when it has come.

@@ -13,6 +13,9 @@ use crate::request;
 
 pub const MEMBERS: usize = 3;
 pub const ROUND_TRIP: Duration = Duration::from_millis(40);
+pub const LARGE_PUTS: u64 = 300;
+pub const LARGE_CLIENTS: usize = 4;
+pub const LARGE_VALUE_BYTES: usize = 1_000_000;
 const FOLLOWERS: [&str; MEMBERS - 1] =
     ["resident after, first follower, MiB", "resident after, second follower, MiB"];
 
@@ -39,9 +42,9 @@ pub fn get_all(env: &mut Env<'_>) -> Result<Vec<Figure>> {
 
 pub fn large_values(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     find_leader(env)?;
-    let spec = LoadSpec { clients: 4, ..one_client(request::PUT, 1) };
-    let (mut random, value) = (Rng::with_seed(1), request::value(1_000_000));
-    let measured = env.measure(spec, env.options.scaled(300), &mut |_, _, out| {
+    let spec = LoadSpec { clients: LARGE_CLIENTS, ..one_client(request::PUT, 1) };
+    let (mut random, value) = (Rng::with_seed(1), request::value(LARGE_VALUE_BYTES));
+    let measured = env.measure(spec, env.options.scaled(LARGE_PUTS), &mut |_, _, out| {
         request::put(request::random_key(&mut random), &value, out)
     })?;
     Ok(vec![

@@ -1,7 +1,7 @@
 //! The scenarios, and the environment in which they run.
 mod api_server;
 mod big;
-mod cluster;
+pub mod cluster;
 mod failover;
 mod flood;
 mod idle;
@@ -10,7 +10,7 @@ mod kubernetes;
 pub mod kv;
 mod large;
 mod leases;
-mod pods;
+pub mod pods;
 mod quiet;
 mod size;
 mod stalls;
@@ -170,6 +170,8 @@ pub const SCENARIOS: &[Scenario] = &[
         description: "restart with the million keys" },
     Scenario { name: "stalls", stage: Stage::Big, run: stalls::stalls,
         description: "500 puts per second during HashKV, snapshot, compaction and defragmentation of 2 GB" },
+    Scenario { name: "join-2g", stage: Stage::Size, run: |env| pods::join(env, 2),
+        description: "only if named: adding a member to 2 GB of values of 10 to 20 KB, under 200 puts per second" },
     Scenario { name: "pods-2g", stage: Stage::Size, run: |env| pods::with_defragmentation(env, 2),
         description: "only if named: 2 GB of values of 10 to 20 KB; 50 MB/s, cold start, adding a member, defragmentation" },
     Scenario { name: "pods-30g", stage: Stage::Size, run: |env| pods::of_gigabytes(env, 30),

@@ -20,11 +20,16 @@ use crate::request::{self, NumberedKeys};
 use crate::wire::Client;
 use crate::{Result, files, member, reference};
 
+pub const JOIN_SECONDS: &str = "adding a member, s";
+pub const JOIN_GIGABYTES: &str = "adding a member: file, GB";
+
 const KEYS: NumberedKeys = NumberedKeys { prefix: "/registry/pods/default", bytes: 48 };
 /// 50 MB per second.
 const SUSTAINED_PUTS_PER_SECOND: u32 = 3_334;
 /// At higher rates, a slow learner of Go etcd needs one snapshot after another.
 const JOIN_PUTS_PER_SECOND: u32 = 200;
+/// Entries after which a member compacts its log. This is the default since etcd 3.6.
+const SNAPSHOT_COUNT: u64 = 10_000;
 const COMPACTIONS: u32 = 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The sustained writes end early if less space is left.
@@ -61,6 +66,27 @@ pub fn of_gigabytes(env: &mut Env<'_>, gigabytes: u64) -> Result<Vec<Figure>> {
     }
     figures.extend(size::run_steps(env, &steps));
     Ok(figures)
+}
+
+/// Only fills the database, without history, and adds a member under writes.
+pub fn join(env: &mut Env<'_>, gigabytes: u64) -> Result<Vec<Figure>> {
+    let bytes = env.options.database_bytes(gigabytes);
+    let keys = bytes.div_ceil(MEAN_BYTES);
+    if !size::has_space(env, bytes / 10 * 26)? {
+        return Ok(Vec::new());
+    }
+    if keys <= SNAPSHOT_COUNT {
+        eprintln!("with so little data, the member may get the log instead of a snapshot");
+    }
+    if reference::version(&env.member.program.binary)?.starts_with("3.5.") {
+        env.member.stop()?;
+        env.member.program.user_flags.push(format!("--snapshot-count={SNAPSHOT_COUNT}"));
+        env.member.restart()?;
+        env.member.wait_healthy()?;
+    }
+
+    let filled = fill(env, keys)?;
+    Ok([add_member(env, keys, JOIN_PUTS_PER_SECOND)?, filled].concat())
 }
 
 fn fill(env: &mut Env<'_>, keys: u64) -> Result<Vec<Figure>> {
@@ -201,8 +227,9 @@ fn add_member(env: &mut Env<'_>, keys: u64, puts_per_second: u32) -> Result<Vec<
     let (Latencies { puts, writer, took }, peak_mib) = measured?;
     env.failures.merge(puts.failures);
     Ok(vec![
-        Figure::less("adding a member, s", took.as_secs_f64()),
-        Figure::neither("adding a member: file, GB", file_bytes as f64 / 1e9),
+        Figure::less(JOIN_SECONDS, took.as_secs_f64()),
+        Figure::neither(JOIN_GIGABYTES, file_bytes as f64 / 1e9),
+        Figure::less("adding a member: put, p99, ms", quantile_ms(&puts.latency, 0.99)),
         Figure::less("adding a member: longest put, ms", quantile_ms(&puts.latency, 1.0)),
         Figure::neither("adding a member: longest sync of a plain writer, ms", quantile_ms(&writer, 1.0)),
         Figure::less("adding a member: peak of the leader's anonymous memory, MiB", peak_mib),
