@@ -391,39 +391,43 @@ impl WatchHub {
         shared: &mut SharedEvents<'_>,
         reader: &KvReader,
     ) -> Result<(), Error> {
-        let mut deliver = |hub: &mut WatchHub, serial: Serial, positions: &[usize]| {
-            let delivered = hub.deliver(serial, positions, shared);
-            delivered.or_else(|error| hub.cancel_unreadable(serial, error, &reader.shared))
-        };
-
         if hits.len() > HITS_MAX {
             let mut search = KeySearch::default();
             for serial in Vec::from_iter(self.watchers.keys().copied()) {
                 let positions = search.positions(events, &self.watchers[&serial].range);
                 if !positions.is_empty() {
-                    deliver(self, serial, positions)?;
+                    self.deliver(serial, positions, shared, reader)?;
                 }
             }
             return Ok(());
         }
 
         hits.sort_unstable();
+        // Most revisions have one event, and thus one hit for each watcher.
+        if events.len() == 1 {
+            for (serial, _) in hits.iter() {
+                self.deliver(*serial, &[0], shared, reader)?;
+            }
+            return Ok(());
+        }
+
         let mut positions = Vec::new();
         for hits in hits.chunk_by(|a, b| a.0 == b.0) {
             positions.clear();
             positions.extend(hits.iter().map(|hit| hit.1));
-            deliver(self, hits[0].0, &positions)?;
+            self.deliver(hits[0].0, &positions, shared, reader)?;
         }
         Ok(())
     }
 
     /// Sends a synced watcher the matching events of a batch. `positions` are those of the events in its range.
-    #[inline]
+    #[inline(always)]
     fn deliver(
         &mut self,
         serial: Serial,
         positions: &[usize],
         shared: &mut SharedEvents<'_>,
+        reader: &KvReader,
     ) -> Result<(), Error> {
         let revision = self.revision;
         let Some(watcher) = self.watchers.get_mut(&serial) else { return Ok(()) };
@@ -431,8 +435,10 @@ impl WatchHub {
             return Ok(());
         }
         let Some(stream) = self.streams.get_mut(&watcher.stream) else { return Ok(()) };
-        let may_borrow = self.borrowed_bytes < self.outboxes_bytes / 2;
-        let max = self.burst_max.filter(|_| may_borrow).unwrap_or(self.outbox_max);
+        let max = || {
+            let may_borrow = self.borrowed_bytes < self.outboxes_bytes / 2;
+            self.burst_max.filter(|_| may_borrow).unwrap_or(self.outbox_max)
+        };
         let events = match shared.list(watcher, positions) {
             Ok(None) => return Ok(()),
             Ok(Some(events)) if stream.admits(revision, max) => events,
@@ -445,11 +451,11 @@ impl WatchHub {
                 }
                 return Ok(());
             }
-            Err(error) => return Err(error),
+            Err(error) => return self.cancel_unreadable(serial, error, &reader.shared),
         };
         watcher.is_idle = false;
         watcher.known_revision = revision;
-        if stream.push_events(watcher.id, revision, &events, watcher.options.fragment) {
+        if stream.push_events(watcher.id, revision, events, watcher.options.fragment) {
             self.ready.push(watcher.stream);
         }
         if let Some(burst) = self.burst_max {

@@ -174,6 +174,7 @@ impl WatchOutput {
     }
 
     /// Adds a watcher that receives the same events, if it can share this output. Returns whether it was added.
+    #[inline]
     pub(super) fn try_add_watcher(
         &mut self,
         watch_id: WatchId,

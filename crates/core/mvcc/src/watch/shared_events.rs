@@ -23,6 +23,8 @@ pub(super) struct SharedEvents<'a> {
     /// All events, without and with previous records.
     whole: [Option<Arc<EventList>>; 2],
     parts: BTreeMap<Selection, Option<Arc<EventList>>>,
+    /// The part that [`SharedEvents::list`] has returned last.
+    last_part: Option<Arc<EventList>>,
     /// The previous records that parts have needed, by the position of their event.
     previous: BTreeMap<usize, Option<Bytes>>,
     /// Limit on one list, and on all parts together.
@@ -33,7 +35,7 @@ pub(super) struct SharedEvents<'a> {
 impl<'a> SharedEvents<'a> {
     pub fn new(events: &'a [Event], reader: &'a KvReader, bytes_max: usize) -> SharedEvents<'a> {
         let (whole, parts, previous) = Default::default();
-        SharedEvents { events, reader, whole, parts, previous, bytes_max, parts_bytes: 0 }
+        SharedEvents { events, reader, whole, parts, last_part: None, previous, bytes_max, parts_bytes: 0 }
     }
 
     /// Returns the events for a watcher, of which `positions` are in its range, or `None` if it wants none of them.
@@ -41,16 +43,30 @@ impl<'a> SharedEvents<'a> {
     /// # Errors
     /// [`Error::TooLong`] if the list would exceed the limit; a previous record is unreadable.
     #[inline]
-    pub fn list(&mut self, watcher: &Watcher, positions: &[usize]) -> Result<Option<Arc<EventList>>, Error> {
-        let options = watcher.options;
+    pub fn list(&mut self, watcher: &Watcher, positions: &[usize]) -> Result<Option<&Arc<EventList>>, Error> {
         let wants = |pos: &usize| watcher.wants(&self.events[*pos]);
         if positions.len() == self.events.len() && (watcher.wants_all() || positions.iter().all(wants)) {
-            return self.whole(options.prev_kv).map(Some);
+            let prev_kv = watcher.options.prev_kv;
+            if self.whole[usize::from(prev_kv)].is_none() {
+                self.build_whole(prev_kv)?;
+            }
+            return Ok(self.whole[usize::from(prev_kv)].as_ref());
         }
+        self.last_part = self.shared_part(watcher, positions)?;
+        Ok(self.last_part.as_ref())
+    }
+
+    #[inline(never)]
+    fn shared_part(
+        &mut self,
+        watcher: &Watcher,
+        positions: &[usize],
+    ) -> Result<Option<Arc<EventList>>, Error> {
         if positions.len() < SHARED_EVENTS_MIN {
             return self.part(watcher, positions);
         }
 
+        let options = watcher.options;
         let selection = ((*watcher.range).clone(), [options.no_put, options.no_delete, options.prev_kv]);
         if let Some(list) = self.parts.get(&selection) {
             return Ok(list.clone());
@@ -69,17 +85,15 @@ impl<'a> SharedEvents<'a> {
         self.whole.iter().chain(self.parts.values()).flatten()
     }
 
-    #[inline]
-    fn whole(&mut self, prev_kv: bool) -> Result<Arc<EventList>, Error> {
-        if let Some(list) = &self.whole[usize::from(prev_kv)] {
-            return Ok(list.clone());
-        }
+    #[inline(never)]
+    fn build_whole(&mut self, prev_kv: bool) -> Result<(), Error> {
         let mut events = self.events.to_vec();
         if prev_kv {
             let view = self.view_for(&events)?;
             events.iter_mut().try_for_each(|event| view.fill_prev(event))?;
         }
-        Ok(self.whole[usize::from(prev_kv)].insert(Arc::new(EventList::new(events))).clone())
+        self.whole[usize::from(prev_kv)] = Some(Arc::new(EventList::new(events)));
+        Ok(())
     }
 
     fn part(&mut self, watcher: &Watcher, positions: &[usize]) -> Result<Option<Arc<EventList>>, Error> {

@@ -83,10 +83,11 @@ impl Stream {
 
     /// Returns whether synced watchers can receive a new revision. The answer is the same for all of them.
     #[inline]
-    pub fn admits(&mut self, revision: i64, max: OutboxMax) -> bool {
+    pub fn admits(&mut self, revision: i64, max: impl FnOnce() -> OutboxMax) -> bool {
         if self.newest.revision == revision {
             return true;
         }
+        let max = max();
         if self.oversized.responses == 0 && self.newest.bytes >= max.bytes {
             self.oversized = self.newest;
         }
@@ -120,7 +121,7 @@ impl Stream {
     }
 
     /// Like [`Stream::push`], for the events of one revision. Watchers added consecutively may share an output.
-    #[inline]
+    #[inline(always)]
     pub fn push_events(
         &mut self,
         watch_id: WatchId,
@@ -128,13 +129,14 @@ impl Stream {
         events: &Arc<EventList>,
         fragment: bool,
     ) -> bool {
+        let cost_bytes = size_of::<WatchOutput>() + events.memory_bytes();
         self.newest.responses += 1;
-        self.newest.bytes += size_of::<WatchOutput>() + events.memory_bytes();
+        self.newest.bytes += cost_bytes;
         if let Some(last) = self.outbox.back_mut()
             && last.try_add_watcher(watch_id, events, fragment)
         {
             self.responses += 1;
-            self.outbox_bytes += last.kind.cost_bytes();
+            self.outbox_bytes += cost_bytes;
             return !std::mem::replace(&mut self.is_ready, true);
         }
         self.push(watch_id, revision, Kind::Events { events: events.clone(), fragment })
