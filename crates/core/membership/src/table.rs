@@ -185,7 +185,9 @@ fn reason_to_remove(view: &View, member: &Member) -> Option<Removal> {
         return view.is_empty(member).then_some(Removal::Empty);
     }
     let mut staying = view.members.iter().filter(|other| view.entry_of(other).is_some());
-    staying.all(|other| view.agrees(other) || view.is_empty(other)).then_some(Removal::Omitted)
+    let has_same_list =
+        |other| view.agrees(other) || view.is_empty(other) || view.asks_for_replacement(other);
+    staying.all(has_same_list).then_some(Removal::Omitted)
 }
 
 /// Decides on a member that the list omits.

@@ -118,6 +118,10 @@ fn table_acts_only_on_evidence() {
             three().unusable(3, Some(3)).with_running(2, |running| running.data = Data::Damaged),
             Err(Cause::Replaceable),
         ),
+        (
+            view(&[1, 2, 3, 4], &[1, 2, 3]).learner(4).unusable(3, Some(3)),
+            Ok((30, Step::Remove(4, Removal::Omitted))),
+        ),
         (three().silent(3), silent()),
         (three().with(3, |report| report.state = State::Empty), Err(Cause::Empty)),
         (three().wiped(3).with(3, |report| report.name = "m2".into()), Err(Cause::Stranger)),
