@@ -18,6 +18,7 @@ mod unreadable;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use engine::Engine;
 use engine::copy::PinnedCopy;
@@ -35,6 +36,9 @@ use tokio::time::Instant;
 
 use crate::sender::serve_member;
 use survey::{APPLY_WAIT, ENTRY_WAIT, PinResponse, Status, digest_timeout};
+
+/// Interval at which finished compactions and expired pins are noticed.
+const POLL: Duration = Duration::from_secs(1);
 
 /// The state of comparisons and repairs.
 pub struct Integrity {
@@ -146,6 +150,11 @@ impl Integrity {
         self.pins
             .lock()
             .retain(|_, pin| pin.expires > Instant::now() && !must_yield(&self.engine, pin.copy.is_some()));
+    }
+
+    async fn survey(&self) -> survey::Survey<'_> {
+        let peers = self.engine.peers();
+        survey::Survey::new(peers.dialer(), peers.identity(), &self.status().members).await
     }
 
     fn covered_share(&self) -> Option<f64> {

@@ -9,12 +9,9 @@ use proto::etcdserverpb::AlarmType;
 use replica::{Comparison, Duty, Schedule, Verdict};
 use tokio::time::{Instant, sleep};
 
-use super::Integrity;
 use super::compaction::Tally;
-use super::survey::{Survey, digest_timeout};
-
-/// Interval at which finished compactions and expired pins are noticed.
-pub(super) const POLL: Duration = Duration::from_secs(1);
+use super::survey::digest_timeout;
+use super::{Integrity, POLL};
 
 /// Runs comparisons until the member stops, or must stop for a repair.
 pub async fn run(integrity: &Integrity) {
@@ -133,7 +130,7 @@ async fn follow_until_repair(integrity: &Integrity, mut schedule: Schedule) {
                 // The next comparison reports an error.
                 let _ = engine.background().run(move || database.load_standing()).await;
                 engine.publish_standing();
-                schedule.surveyed(&survey(integrity).await.roll(Some(&integrity.status())));
+                schedule.surveyed(&integrity.survey().await.roll(Some(&integrity.status())));
             }
             Some(Duty::Repair) => match prepare_repair(integrity).await {
                 Ok(()) => return,
@@ -168,7 +165,7 @@ pub(super) async fn settle_difference(integrity: &Integrity) -> bool {
 
 async fn compare(integrity: &Integrity, must_read: bool) -> Comparison {
     let engine = &integrity.engine;
-    let (survey, database) = (survey(integrity).await, engine.database().clone());
+    let (survey, database) = (integrity.survey().await, engine.database().clone());
     let before = database.standing();
     let mut comparison = survey.compare(Some(integrity)).await;
     if must_read
@@ -199,7 +196,7 @@ async fn compare(integrity: &Integrity, must_read: bool) -> Comparison {
 /// Checks that a repair can succeed, and that the cluster can do without this member.
 async fn prepare_repair(integrity: &Integrity) -> Result<(), String> {
     let engine = &integrity.engine;
-    let before = survey(integrity).await;
+    let before = integrity.survey().await;
     if !before.roll(Some(&integrity.status())).can_spare(engine.id()) {
         let advice = "start all members. With two voters, remove this one and add a new one";
         return Err(format!("the others are no quorum without this member; {advice}"));
@@ -209,16 +206,11 @@ async fn prepare_repair(integrity: &Integrity) -> Result<(), String> {
     checked.ok_or("the member stops")?.map_err(|error| error.to_string())?;
     // Each member claims the turn before it looks, so of two that do so at once, at least one sees the other.
     integrity.claims_turn.store(true, Ordering::SeqCst);
-    let survey = survey(integrity).await;
+    let survey = integrity.survey().await;
     let has_turn = survey.roll(Some(&integrity.status())).can_spare(engine.id())
         && !survey.statuses().any(|status| status.claims_turn);
     integrity.claims_turn.store(has_turn, Ordering::SeqCst);
     has_turn.then_some(()).ok_or_else(|| "another member is down or repairs itself; start all members".into())
-}
-
-pub(super) async fn survey(integrity: &Integrity) -> Survey<'_> {
-    let engine = &integrity.engine;
-    Survey::new(engine.peers().dialer(), engine.peers().identity(), &integrity.status().members).await
 }
 
 /// Requests a comparison when a compaction has a hash that no quorum confirms. A compaction hashes the records anyway,
@@ -249,7 +241,7 @@ async fn is_confirmed(integrity: &Integrity, revision: i64) -> bool {
     // The others may still be compacting, which reads as much as a digest.
     let deadline = Instant::now() + digest_timeout(engine.store().size_bytes());
     while Instant::now() < deadline {
-        let (survey, members) = (survey(integrity).await, engine.store().members());
+        let (survey, members) = (integrity.survey().await, engine.store().members());
         let hash_of = |id| survey.statuses().find(|status| status.id == id)?.compactions.get(&revision);
         let hashes =
             members.voters().map(|id| (id, if id == engine.id() { Some(own) } else { hash_of(id).copied() }));

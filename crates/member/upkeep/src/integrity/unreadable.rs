@@ -4,8 +4,7 @@ use futures_util::future::join_all;
 use replica::{Condition, Standing};
 use tokio::time::sleep;
 
-use super::Integrity;
-use super::task::{POLL, survey};
+use super::{Integrity, POLL};
 
 /// Runs until it is dropped.
 pub async fn run(integrity: &Integrity) {
@@ -54,7 +53,7 @@ async fn watch_peers(integrity: &Integrity) {
 /// A member of Go etcd cannot tell, and counts as intact if it responds.
 async fn finds_intact_voter(integrity: &Integrity) -> bool {
     let engine = &integrity.engine;
-    let survey = survey(integrity).await;
+    let survey = integrity.survey().await;
     let members = engine.store().members();
 
     let mut silent = Vec::new();
