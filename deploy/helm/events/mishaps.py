@@ -51,8 +51,6 @@ def correct_image(stage: Stage) -> None:
 
     with stage.step("correct", release):
         release.apply(image=IMAGE)
-        # While no pod is ready, a rollout replaces only the last one.
-        release.delete_pods()
         checks.wait_serving(release)
 
     with stage.step("next-upgrade", release):

@@ -178,6 +178,7 @@ impl Files {
             have_files_changed: &|| self.exist(),
         };
         let outcome = wait.run().await?;
+        standby.set_awaits_bootstrap(false);
         standby.set_reason(crate::standby::OPENING);
         let (start, remotes) = match outcome {
             Outcome::FirstStart(start, remotes) if !self.exist() => (start, remotes),

@@ -35,9 +35,16 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 /// The first reason why a member is not ready.
 pub const OPENING: &str = "this member is opening its data directory, or looking for its cluster";
 
+/// Why the member does not serve.
+struct Reason {
+    text: String,
+    /// Whether it is empty, and would bootstrap a cluster as soon as the others do.
+    awaits_bootstrap: bool,
+}
+
 /// The server has its own thread, because opening the files blocks that of the member.
 pub struct Standby {
-    reason: Arc<Mutex<String>>,
+    reason: Arc<Mutex<Reason>>,
     /// The listeners that have not been handed over, by address. The thread ends after the last.
     pending: Mutex<Vec<(String, oneshot::Sender<Intake>)>>,
     stop: watch::Sender<bool>,
@@ -67,7 +74,7 @@ impl Standby {
         let limits = Limits { connections_max: share, ..limits };
         let (stop, stopping) = watch::channel(false);
         let server = Server::start("standby", 1, limits, Arc::default(), stopping, |_| ())?;
-        let reason = Arc::new(Mutex::new(OPENING.to_owned()));
+        let reason = Arc::new(Mutex::new(Reason { text: OPENING.into(), awaits_bootstrap: false }));
 
         let mut pending = Vec::new();
         let mut tasks = Vec::new();
@@ -91,7 +98,12 @@ impl Standby {
 
     /// Sets why the member is not ready.
     pub fn set_reason(&self, reason: &str) {
-        *self.reason.lock() = String::from(reason);
+        self.reason.lock().text = reason.into();
+    }
+
+    /// Sets whether `/readyz?bootstrap` passes. A rollout that waits for each pod needs that to reach all first members.
+    pub(crate) fn set_awaits_bootstrap(&self, awaits_bootstrap: bool) {
+        self.reason.lock().awaits_bootstrap = awaits_bootstrap;
     }
 
     /// Answers peers with `handler` while this future lives. Afterwards they wait in the backlog for the running member.
@@ -137,10 +149,10 @@ impl Drop for Standby {
     }
 }
 
-fn service(reason: &Arc<Mutex<String>>, security: Security) -> Service {
+fn service(reason: &Arc<Mutex<Reason>>, security: Security) -> Service {
     let shared = reason.clone();
     let http1: HttpHandler = Arc::new(move |request, connection| {
-        let Some(mut response) = respond(request.uri().path(), &shared.lock()) else {
+        let Some(mut response) = respond(request.uri(), &shared.lock()) else {
             let connection = connection.clone();
             return Box::pin(
                 async move { connection.take_over(|socket| Box::pin(async { drop(socket) })).await },
@@ -153,7 +165,7 @@ fn service(reason: &Arc<Mutex<String>>, security: Security) -> Service {
     let shared = reason.clone();
     let http2: StreamHandler = Arc::new(move |head, _, _| {
         let uri = http::Uri::try_from(head.path.as_ref()).unwrap_or_default();
-        let Some(response) = respond(uri.path(), &shared.lock()) else {
+        let Some(response) = respond(&uri, &shared.lock()) else {
             return Box::pin(ready(StreamResponse::Refused { dismisses: false }));
         };
         let response = response.map(|body| if head.method == Method::HEAD { Body::Empty } else { body });
@@ -163,13 +175,16 @@ fn service(reason: &Arc<Mutex<String>>, security: Security) -> Service {
 }
 
 /// Returns the response to a probe, or `None` for another path.
-fn respond(path: &str, reason: &str) -> Option<Response<Body>> {
+fn respond(uri: &http::Uri, reason: &Reason) -> Option<Response<Body>> {
     let unavailable = StatusCode::SERVICE_UNAVAILABLE;
     // A probe may name a single check, as in `/readyz/non_learner`.
-    let (status, text) = match path.split('/').nth(1)? {
+    let (status, text) = match uri.path().split('/').nth(1)? {
         "livez" => (StatusCode::OK, "ok".to_owned()),
-        "readyz" => (unavailable, format!("not ready: {reason}")),
-        "health" => (unavailable, json!({"health": "false", "reason": reason}).to_string()),
+        "readyz" if reason.awaits_bootstrap && uri.query() == Some("bootstrap") => {
+            (StatusCode::OK, "ok".to_owned())
+        }
+        "readyz" => (unavailable, format!("not ready: {}", reason.text)),
+        "health" => (unavailable, json!({"health": "false", "reason": reason.text}).to_string()),
         _ => return None,
     };
     Some(text_response(status, text + "\n"))

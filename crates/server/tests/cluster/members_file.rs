@@ -203,3 +203,21 @@ fn founder_beside_the_rest_of_its_old_cluster_is_not_ready() {
         ready.status == 503 && ready.text().contains("CONFLICT")
     });
 }
+
+#[test]
+fn member_that_only_awaits_the_bootstrap_passes_the_probe_for_that() {
+    let mut cluster = start(3, false);
+    let port = cluster.members[0].ports.client;
+    let status =
+        |path| Request::new("GET", path).close().send(port, b"").map_or(0, |response| response.status);
+    eventually("a running member passes", || status("/readyz?bootstrap") == 200);
+
+    cluster.kill(2);
+    lose_volumes(&mut cluster, &[0]);
+    cluster.wait_log(0, "the cluster has no quorum");
+    eventually("a member of an existing cluster fails", || status("/readyz?bootstrap") == 503);
+
+    lose_volumes(&mut cluster, &[0, 1]);
+    eventually("a first member passes", || status("/readyz?bootstrap") == 200);
+    assert_eq!(status("/readyz"), 503);
+}

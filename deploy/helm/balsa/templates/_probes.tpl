@@ -13,7 +13,12 @@ livenessProbe:
   failureThreshold: 6
 {{- /* An election is shorter than three probes. */}}
 readinessProbe:
-  httpGet: {path: /readyz, port: metrics}
+  {{- /*
+  A rollout waits for each pod, but a new cluster needs them all. So a corrected installation counts a pod as ready that
+  only waits for the others. The path stays, to spare a restart. It has no effect once the state is "existing".
+  */}}
+  {{- $isCorrected := or (include "balsa.hasNeverStarted" .) (include "balsa.liveStatefulSet" . | contains "/readyz?bootstrap") }}
+  httpGet: {path: "/readyz{{ if $isCorrected }}?bootstrap{{ end }}", port: metrics}
   periodSeconds: 5
   timeoutSeconds: 4
   failureThreshold: 3

@@ -169,6 +169,12 @@ impl Situation {
         Report { name: self.name.clone(), list, state, bootstrap: Some(bootstrap) }
     }
 
+    /// Returns whether the member would bootstrap a cluster, and knows of nobody who has data.
+    pub fn awaits_bootstrap(&self) -> bool {
+        let mut reports = self.answers.0.keys().filter_map(|urls| self.answers.report(urls));
+        self.report(None).is_ready_to_bootstrap() && reports.all(|report| report.state == State::Empty)
+    }
+
     /// Returns what a running cluster waits for, if one has answered with a members file.
     pub(super) fn explain_cluster(&self) -> Option<String> {
         let reporting = self.answers.running().filter(|(_, running)| running.id != 0);

@@ -211,6 +211,7 @@ impl Rounds<'_> {
             }
 
             let action = self.table.decide(self.begun.elapsed().as_millis() as u64, &situation);
+            self.wait.standby.set_awaits_bootstrap(situation.awaits_bootstrap());
             *self.shared.replace.lock() = match action {
                 Action::AskForReplacement { id, .. } => Some(id),
                 _ => None,
