@@ -306,5 +306,7 @@ fn replay_that_misses_a_write_fails_verify_and_replaces_no_base() {
     assert!(code == 1 && out.contains("reaches revision 4 ") && out.contains("had revision 5 "), "{out}");
 
     add_bases(dir, &mut cluster);
-    assert_eq!(tool(dir, "export", &["latest.db"]), tool(dir, "export", &["chosen.db", "--base=3"]));
+    // A fourth base may have been uploaded before the stop, and gives the same state a later time.
+    let newest = format!("--base={}", tool(dir, "list", &[])[0]["bases"]);
+    assert_eq!(tool(dir, "export", &["latest.db"]), tool(dir, "export", &["chosen.db", newest.as_str()]));
 }
