@@ -215,7 +215,7 @@ fn commands_of_the_security_guide_work_as_written() {
     let script = format!(
         r#"
 wait_until_ready() {{ until [ $(grep -l 'ready to serve client requests' m?.log | wc -l) = 3 ]; do sleep 0.1; done; }}
-alice() {{ ETCDCTL_CERT=pki/clients/alice/alice.pem ETCDCTL_KEY=pki/clients/alice/alice.key etcdctl --command-timeout=2s "$@"; }}
+alice() {{ ETCDCTL_CERT=pki/clients/alice/alice.pem ETCDCTL_KEY=pki/clients/alice/alice.key etcdctl "$@"; }}
 {CHECK_PEER_PORT}
 {create_crl}
 {start_with_flags}
@@ -226,16 +226,16 @@ check_peer_port 127.0.0.1
 {show}
 openssl x509 -in pki/m1/server.pem -noout -serial
 etcdctl endpoint health
-if alice put /config/color red; then echo "alice may write"; exit 1; fi
+if alice --command-timeout=60s put /config/color red; then echo "alice may write"; exit 1; fi
 {revoke}
-if alice get /config/color; then echo "the revoked certificate is still accepted"; exit 1; fi
+if alice --command-timeout=2s get /config/color; then echo "the revoked certificate is still accepted"; exit 1; fi
 kill $(jobs -p); wait; rm m?.log
 {write_config_files}
 for n in 1 2 3; do etcd --config-file=m$n.yaml 2> m$n.log & done
 wait_until_ready
 check_peer_port 127.0.0.1
 etcdctl get /config/color
-if alice get /config/color; then echo "the revoked certificate is accepted after the restart"; exit 1; fi
+if alice --command-timeout=2s get /config/color; then echo "the revoked certificate is accepted after the restart"; exit 1; fi
 "#
     );
     let tools =

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use crate::harness::cluster::Cluster;
 use crate::harness::server::{Invocation, Server, location_flags};
-use crate::harness::{Ports, etcdctl, run};
+use crate::harness::{PATIENT, Ports, etcdctl, run};
 
 const LOGIN: &str = "--user=root:s3cret";
 const STAYS_OFF: &str = "authentication stays off";
@@ -78,7 +78,8 @@ fn cluster_that_has_served_stays_open_even_without_keys() {
 #[test]
 fn password_is_a_finding_while_authentication_is_off() {
     let is_found = |server: &Server| {
-        String::from_utf8_lossy(&server.ctl(&[LOGIN, "diagnostic"], "").out).contains("Authentication is off")
+        let printed = server.ctl(&[PATIENT, LOGIN, "diagnostic"], "");
+        String::from_utf8_lossy(&printed.out).contains("Authentication is off")
     };
     let dir = tempfile::tempdir().expect("a directory");
     assert!(!is_found(&spawn(dir.path(), &[], &[]).wait_healthy()));
