@@ -99,15 +99,35 @@ pub fn check_records(tx: &ReadTx) -> Result<(), Error> {
     let scheduled = read_compact_revision(tx, schema::meta::SCHEDULED_COMPACT)?;
     let compacted = read_compact_revision(tx, schema::meta::FINISHED_COMPACT)?.max(scheduled);
     let mut sequence = Sequence::after(compacted.unwrap_or(0));
-    for part in cuts(tx)?.windows(2) {
-        tx.for_each(Bucket::Key, &part[0], Some(&part[1]), |key, value| {
-            let revision = record::decode_key(key)?.revision;
-            record::fields(value, revision)?;
-            sequence.add(revision)
-        })?;
-        tx.advise_dont_need();
+    let cuts = cuts(tx)?;
+    let parts: Vec<&[Vec<u8>]> = cuts.windows(2).collect();
+    let checked = run::in_parallel(&parts, |part| check_part(tx, &part[0], &part[1], &sequence))?;
+    for (first, at_end) in checked.into_iter().flatten() {
+        sequence.add(first)?;
+        sequence = at_end;
     }
     Ok(())
+}
+
+/// Checks the records with `from <= key < to`. Returns the first revision, and the sequence after the last one.
+fn check_part(
+    tx: &ReadTx,
+    from: &[u8],
+    to: &[u8],
+    start: &Sequence,
+) -> Result<Option<(Revision, Sequence)>, Error> {
+    let mut checked: Option<(Revision, Sequence)> = None;
+    tx.for_each::<Error>(Bucket::Key, from, Some(to), |key, value| {
+        let revision = record::decode_key(key)?.revision;
+        record::fields(value, revision)?;
+        match &mut checked {
+            Some((_, sequence)) => sequence.add(revision)?,
+            None => checked = Some((revision, start.skipped_to(revision))),
+        }
+        Ok(())
+    })?;
+    tx.advise_dont_need();
+    Ok(checked)
 }
 
 /// Like [`scan`], without reading the database.

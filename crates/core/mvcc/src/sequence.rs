@@ -18,6 +18,12 @@ impl Sequence {
         Sequence { floor, last: Revision::new(floor, 0) }
     }
 
+    /// Returns the state after `revision`, whatever comes before it. Parts of the records can thus be checked separately.
+    pub fn skipped_to(&self, revision: Revision) -> Sequence {
+        let last = if revision.main > self.floor { revision } else { self.last };
+        Sequence { floor: self.floor, last }
+    }
+
     /// Checks that `revision` is the next one.
     pub fn add(&mut self, revision: Revision) -> Result<(), Error> {
         let Revision { main, sub } = self.last;

@@ -17,11 +17,14 @@
 //! | 7 | receiver, `CopyWriter` | one write to the disk, synced in steps | bounds the dirty pages |
 //! | 8 | receiver, `ReceivedDatabase` | sync of the last part | the WAL will refer to the file |
 //! | 9 | receiver, `Backend::open` | pass over the nodes, without values | checks the tree and the order of keys |
-//! | 10 | receiver, `Store::inspect` | checksums of nodes and values | a damaged or incomplete copy can still be refused |
+//! | 10 | receiver, `Store::inspect` | checksums of nodes and values, on several threads | a damaged or incomplete copy can still be refused |
 //! | 11 | receiver, `replica` | two renames; syncs of directory, `.snap` file, WAL and markers | a start can complete the installation |
 //! | 12 | receiver, `Backend::open` | step 9 again | finds the free pages |
 //! | 13 | receiver, apply thread | checksums of nodes, without values | gives the index, and the outline of a large file |
 //! | 14 | receiver, `Store::replace` | one commit | stores the index of the snapshot |
+//!
+//! Steps 9 and 10 cannot begin earlier, because the pages arrive in the order of the file, not of the tree. Steps 12 and
+//! 13 must wait until Raft has accepted the snapshot. They are those of any start, and each takes under 5 % of a join.
 //!
 //! Step 2 reads the disk if the file is not cached, as after a reboot and a start from the outline. A node that spans two
 //! chunks is read and checked with both. TLS adds a cipher pass and its buffers to steps 4 and 5. The passes release their

@@ -201,3 +201,25 @@ fn use_everything(store: &mut Store, rng: &mut Rng) {
         }
     }
 }
+
+#[test]
+fn check_finds_a_missing_record_within_and_between_its_parts() {
+    const LAST: i64 = 40;
+    let deleted =
+        Bytes::from(KeyValue { key: "k".repeat(1000).into(), ..Default::default() }.encode_to_vec());
+    let check_without = |missing| {
+        let mut store = Store::new();
+        for main in (2..=LAST).filter(|main| *main != missing) {
+            store.backend.put(Bucket::Key, tombstone(main, 0).into(), deleted.clone());
+        }
+        store.backend.commit().unwrap();
+        let tx = store.backend.read();
+        assert!(!tx.partition_keys(Bucket::Key, 32).unwrap().is_empty());
+        mvcc::check_records(&tx)
+    };
+    check_without(0).unwrap();
+    for missing in 2..LAST {
+        let expected = format!("records are missing between revisions {} and {}", missing - 1, missing + 1);
+        assert!(matches!(check_without(missing), Err(Error::Damaged(text)) if text == expected), "{missing}");
+    }
+}
