@@ -107,6 +107,8 @@ pub struct Http2Connection<S> {
     input: BytesMut,
     /// Bytes read during the current poll of the connection.
     turn_input: usize,
+    /// Whether the socket has run out of input during the current poll. It wakes the task when there is more.
+    awaits_input: bool,
     events: Vec<Event>,
     streams: StreamMap<OpenStream>,
     /// Sum of `unread_bytes` of all streams.
@@ -161,6 +163,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
             connection,
             input,
             turn_input: 0,
+            awaits_input: false,
             events: Vec::new(),
             streams: StreamMap::default(),
             unread_bytes: 0,
@@ -189,6 +192,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
 
     /// Reads from the socket once and processes the input. Returns false if no input is available.
     fn read(&mut self, cx: &mut Context<'_>) -> Result<bool, Closed> {
+        if self.awaits_input {
+            return Ok(false);
+        }
         // Apply backpressure to clients that do not read their responses.
         if self.connection.is_output_full() || self.connection.is_finished() {
             return Ok(false);
@@ -202,6 +208,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
         }
         self.input.reserve(READ_BYTES);
         let Poll::Ready(read) = pin!(self.socket.read_buf(&mut self.input)).poll(cx) else {
+            self.awaits_input = true;
             if self.input.is_empty() {
                 // Idle connections keep no buffer.
                 self.input = BytesMut::new();
@@ -584,7 +591,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
 
     fn drive(&mut self, cx: &mut Context<'_>) -> Result<(), Closed> {
         self.tasks.clear_waker();
-        self.turn_input = 0;
+        (self.turn_input, self.awaits_input) = (0, false);
         self.connection.set_short_of_memory(self.handle.memory().is_budget_exceeded());
         self.connection.set_output_max(output_max(single_stream::connections()));
         if !self.input.is_empty() {
