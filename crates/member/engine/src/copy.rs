@@ -24,7 +24,7 @@
 //! | 14 | receiver, `Store::replace` | one commit | stores the index of the snapshot |
 //!
 //! Steps 9 and 10 cannot begin earlier, because the pages arrive in the order of the file, not of the tree. Steps 12 and
-//! 13 must wait until Raft has accepted the snapshot. They are those of any start, and each takes under 5 % of a join.
+//! 13 must wait until Raft has accepted the snapshot. They are those of a start without an outline.
 //!
 //! Step 2 reads the disk if the file is not cached, as after a reboot and a start from the outline. A node that spans two
 //! chunks is read and checked with both. TLS adds a cipher pass and its buffers to steps 4 and 5. The passes release their
