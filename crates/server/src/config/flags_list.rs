@@ -9,7 +9,7 @@ use super::flags_old::OLD_FLAGS;
 #[rustfmt::skip]
 pub(super) static FLAGS: &[Flag] = &[
     flag("config-file", General, Text(|d| &mut d.config_file), Supported,
-        "Read the configuration from this YAML or JSON file; all other flags and variables are then ignored. Durations in the file are written like 5s, or as nanoseconds, which Go etcd needs.").file_key(""),
+        "Read the configuration from this YAML or JSON file; all other flags and variables are then ignored. Write a duration in the file with a unit, such as 5s. A bare number, which Go etcd needs, means nanoseconds unless the description of the flag names another unit.").file_key(""),
     flag("version", General, Bool(|d| &mut d.version), Supported,
         "Print the version and exit.").file_key(""),
     flag("emulated-version", General, Emulated, Supported,
@@ -265,7 +265,7 @@ pub(super) static FLAGS: &[Flag] = &[
     flag("enable-distributed-tracing", Tracing, Bool(|d| &mut d.config.tracing.enabled), Supported,
         "Send OpenTelemetry traces (docs/monitoring.md)."),
     flag("distributed-tracing-address", Tracing, Text(|d| &mut d.config.tracing.address), Supported,
-        "Host and port of the collector, for OTLP over gRPC without TLS."),
+        "Host and port of the collector, for OTLP over gRPC. For TLS, name a CA file in OTEL_EXPORTER_OTLP_CERTIFICATE."),
     flag("distributed-tracing-service-name", Tracing, Text(|d| &mut d.config.tracing.service_name), Supported,
         "Service name in traces."),
     flag("distributed-tracing-instance-id", Tracing, Text(|d| &mut d.config.tracing.instance_id), Supported,
