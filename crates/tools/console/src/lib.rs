@@ -8,6 +8,7 @@
 mod account;
 mod api;
 mod key;
+mod level;
 mod monitor;
 mod objects;
 mod past;
@@ -16,6 +17,8 @@ mod source;
 mod usage;
 mod web;
 
+pub use key::Key;
+pub use level::{Child, Level};
 pub use past::Past;
 pub use source::{Cluster, Snapshot, Source};
 pub use web::Server;

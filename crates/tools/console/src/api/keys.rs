@@ -3,11 +3,11 @@ use std::time::{Duration, Instant};
 
 use client::range;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
-use revert::Scan;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::key::{self, Key};
+use crate::key::Key;
+use crate::level::{Child, Level};
 use crate::past::{Moment, Past};
 use crate::problem::Result;
 use crate::source::Source;
@@ -39,35 +39,23 @@ struct Entry {
 
 pub async fn list(source: &Source, past: &Past, Request { prefix, from, moment }: Request) -> Result<Value> {
     let state = past.state(source, moment, &prefix.0).await?;
-    let (start, mut scan, mut entries) =
-        (Instant::now(), Scan::keys(range::prefix(&prefix.0)), Vec::<Entry>::new());
-    scan.skip_to(from.0);
+    let start = Instant::now();
+    let mut entries = Vec::new();
+    let mut level = Level::new(&prefix.0);
+    level.skip_to(from.0);
     while start.elapsed() < DURATION_MAX
-        && let Some(page) = scan.next(&state).await?
+        && entries.len() <= ENTRIES_MAX
+        && let Some(page) = level.next(&state).await?
     {
-        for kv in &page {
-            let folder = key::folder(&kv.key, prefix.0.len());
-            match entries.last_mut() {
-                Some(Entry { key, count: Some(count), .. }) if folder == Some(&key.0) => *count += 1,
-                _ => entries.push(Entry {
-                    key: Key::copy(folder.unwrap_or(&kv.key)),
-                    count: folder.map(|_| 1),
-                    now: None,
-                }),
+        for Child { key, is_folder, mut count } in page {
+            // A folder that continues beyond the page is counted instead of read.
+            if count.is_none() && entries.len() < ENTRIES_MAX {
+                count = Some(state.count(range::prefix(&key.0)).await?);
             }
-        }
-        if entries.len() > ENTRIES_MAX {
-            break;
-        }
-        // A folder that continues beyond the page is counted instead of read.
-        if let Some(Entry { key, count: Some(count), .. }) = entries.last_mut()
-            && scan.cursor().is_some_and(|cursor| cursor.starts_with(&key.0))
-        {
-            *count = state.count(range::prefix(&key.0)).await?;
-            scan.skip_prefix(&key.0);
+            entries.push(Entry { key, count: count.filter(|_| is_folder), now: None });
         }
     }
-    let next = entries.get(ENTRIES_MAX).map(|entry| &entry.key.0).or(scan.cursor()).cloned().map(Key);
+    let next = entries.get(ENTRIES_MAX).map(|entry| &entry.key.0).or(level.cursor()).cloned().map(Key);
     entries.truncate(ENTRIES_MAX);
     if moment.revision > 0 {
         let present = source.state();
@@ -80,5 +68,5 @@ pub async fn list(source: &Source, past: &Past, Request { prefix, from, moment }
         };
         stream::iter(&mut entries).map(Ok).try_for_each_concurrent(REQUESTS_MAX, compare).await?;
     }
-    Ok(json!({"entries": entries, "total": scan.total.unwrap_or(0), "next": next}))
+    Ok(json!({"entries": entries, "total": level.total(), "next": next}))
 }
