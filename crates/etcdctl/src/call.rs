@@ -2,11 +2,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use cli::Format;
 use client::{Client, Error, Options};
 
 use crate::failure::{Failure, code};
 use crate::flag::Flags;
 use crate::global::Global;
+use crate::past;
 use crate::print::{Output, Style};
 
 /// Flags and arguments of a command.
@@ -46,6 +48,17 @@ impl Call {
         Ok(Session { client: session.client.with_timeout(limit), ..session })
     }
 
+    /// Connects with [`connect_bulk`], for a command that prints text or JSON. Each call uses `--command-timeout`.
+    pub async fn bulk_session(&mut self) -> Result<Session, Failure> {
+        let Global { style, options, command_timeout } =
+            Global::resolve(&mut self.flags, "client", false).await?;
+        if matches!(style.format, Format::Fields | Format::Protobuf) {
+            return Err(Failure::new(code::BAD_FEATURE, "unsupported output format; use simple or json"));
+        }
+        let client = connect_bulk(options, &self.flags).await?.with_timeout(Some(command_timeout));
+        Ok(Session { client, style, command_timeout })
+    }
+
     pub async fn session_as(&mut self, logger: &'static str, is_watch: bool) -> Result<Session, Failure> {
         let global = Global::resolve(&mut self.flags, logger, is_watch).await?;
         let client = connect(global.options).await?;
@@ -61,6 +74,16 @@ impl Call {
 /// Creates a client for a cluster.
 pub async fn connect(options: Options) -> Result<Client, Failure> {
     Client::connect(options).await.map_err(connection_failure)
+}
+
+/// Creates a client for a command that sends many requests and expects some to be refused, which is not logged.
+pub async fn connect_bulk(mut options: Options, flags: &Flags) -> Result<Client, Failure> {
+    options.on_failed_attempt = None;
+    // The members decide how large a value may be.
+    if !flags.changed("max-request-bytes") {
+        options.max_send_bytes = past::RESPONSE_BYTES_MAX;
+    }
+    connect(options).await
 }
 
 /// Returns the failure of a command that cannot create a client.

@@ -88,7 +88,7 @@ impl Server {
             .env("T", timeout)
             .env("ETCDCTL_ENDPOINTS", CLIENT);
         let output = process::output(&mut command, "").expect("sh runs");
-        let stderr = text(&output.stderr);
+        let stderr = without_suggested_ls(&text(&output.stderr));
         let before_usage = stderr.split("Usage:").next().unwrap_or_default();
         let mut result = text(&output.stdout);
         for line in before_usage.lines().filter(|line| !line.starts_with('{')) {
@@ -97,6 +97,11 @@ impl Server {
         normalize(&result.replace(&*self.dir.path().to_string_lossy(), "DIR"))
             + &format!("exit: {}\n", output.status.code().unwrap_or(-1))
     }
+}
+
+/// Go's etcdctl lacks `ls`, which is similar to every short unknown command.
+fn without_suggested_ls(stderr: &str) -> String {
+    stderr.replace("\n\\tls\n", "\n").replace("\nDid you mean this?\n\n", "")
 }
 
 /// Makes output printable: escapes control characters and invalid UTF-8.

@@ -8,5 +8,6 @@ mod diagnosis;
 mod discovery;
 mod guides;
 mod input;
+mod ls_import;
 mod recovery;
 mod tls;

@@ -14,8 +14,10 @@ mod elect;
 mod endpoint;
 mod get;
 mod help;
+mod import;
 mod lease;
 mod lock;
+mod ls;
 mod make_mirror;
 mod member;
 mod move_leader;
@@ -47,6 +49,8 @@ pub static ROOT: Command = Command {
         &put::COMMAND,
         &del::COMMAND,
         &txn::COMMAND,
+        &ls::COMMAND,
+        &import::COMMAND,
         &revert::COMMAND,
         &compaction::COMMAND,
         &alarm::COMMAND,

@@ -3,12 +3,14 @@
 //! This crate is internal to Balsa. Its API may change in any release.
 //!
 //! `history` helps to find the moment, and `read` opens its [`State`]. `compare` turns that and the present into a
-//! [`Plan`], which `objects` adapts to Kubernetes, `preview` shows and `apply` writes.
+//! [`Plan`], which `objects` adapts to Kubernetes, `preview` shows and `apply` writes. `import` makes a plan from a
+//! [`Dump`] instead, for `etcdctl import`.
 
 mod apply;
 mod compare;
 mod error;
 pub mod history;
+mod import;
 mod objects;
 mod plan;
 mod preview;
@@ -18,6 +20,7 @@ mod spool;
 
 pub use apply::Outcome;
 pub use error::{Error, Result};
+pub use import::Dump;
 pub use plan::{Action, Options, Plan, Skip, Step};
 pub use read::{Backup, Exported, KeyRange, Scan, SnapshotFile, State};
 pub use selection::{Keys, Selection, shell_word};

@@ -51,6 +51,8 @@ pub enum Skip {
     ChangedLater,
     LeaseEnded,
     LeaseDenied,
+    LeaseInFile,
+    LeaseInCluster,
     Lock,
     Terminating,
     NamespaceTerminating,
@@ -104,6 +106,10 @@ impl Skip {
                 "the lease has ended; --without-leases writes such keys so that they never expire"
             }
             Skip::LeaseDenied => "the user may not write it, or another key of its lease; use another --user",
+            Skip::LeaseInFile => {
+                "has a lease in the file, and a copy would never expire; let its client put it again"
+            }
+            Skip::LeaseInCluster => "has a lease in the cluster; to replace such a key, delete it first",
             Skip::Lock => {
                 "named after its lease like a lock, and could block others; --locks writes such keys"
             }

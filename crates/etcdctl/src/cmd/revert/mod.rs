@@ -11,6 +11,7 @@ use client::{Client, range};
 use revert::{Backup, Error, Keys, Options, Plan, Selection, shell_word};
 
 use self::moment::Moment;
+pub use self::write::{Ending, apply};
 use crate::call::{self, Call};
 use crate::command::{Command, DEFAULTS};
 use crate::failure::{Failure, code};
@@ -146,20 +147,14 @@ impl Revert {
         let backup = past::backup(&flags, &["at-time", "at-index", "timeline"])?
             .map(|backup| Backup { shares_stderr: std::io::stderr().is_terminal(), ..backup });
         let connection = global::repeat(&flags);
-        let Global { style, mut options, command_timeout } =
-            Global::resolve(&mut flags, "client", false).await?;
+        let Global { style, options, command_timeout } = Global::resolve(&mut flags, "client", false).await?;
         if matches!(style.format, Format::Fields | Format::Protobuf) {
             return Err(Failure::new(
                 code::BAD_FEATURE,
                 "unsupported output format; use simple, json or yaml",
             ));
         }
-        options.on_failed_attempt = None;
-        // The members decide how large a value may be.
-        if !flags.changed("max-request-bytes") {
-            options.max_send_bytes = past::RESPONSE_BYTES_MAX;
-        }
-        let client = call::connect(options).await?.with_timeout(Some(command_timeout));
+        let client = call::connect_bulk(options, &flags).await?.with_timeout(Some(command_timeout));
         Ok(Revert { flags, client, selection, backup, connection, is_json: style.format == Format::Json })
     }
 
@@ -218,7 +213,7 @@ impl Revert {
 
     /// Returns the number of rows in a list.
     fn limit(&self) -> usize {
-        usize::try_from(self.flags.uint("show")).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX)
+        rows_max(&self.flags)
     }
 
     /// Returns this command with the flags of a fixed moment.
@@ -257,6 +252,11 @@ impl Revert {
     }
 }
 
+/// Returns the limit that `--show` sets.
+pub fn rows_max(flags: &Flags) -> usize {
+    usize::try_from(flags.uint("show")).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX)
+}
+
 fn from_hex(text: &Bytes) -> Option<Bytes> {
     let digit = |digit: &u8| char::from(*digit).to_digit(16);
     text.chunks(2).map(|pair| Some((digit(&pair[0])? * 16 + digit(pair.get(1)?)?) as u8)).collect()
@@ -291,7 +291,7 @@ fn keys(flags: &Flags, args: &[Bytes]) -> Result<Keys, Failure> {
 }
 
 /// Adds what to do to an error of the cluster.
-fn explain(error: Error) -> Failure {
+pub fn explain(error: Error) -> Failure {
     let advice = match &error {
         Error::Reported => return Failure::silent(code::GENERAL),
         error if error.is_denied() => {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use cli::printable;
+use client::Client;
 use revert::{Action, Outcome, Plan, count_keys};
 use serde_json::json;
 
@@ -40,7 +41,7 @@ pub async fn run(
             // A time such as "15m ago" is another moment in each run, and the process may be killed.
             eprintln!("If this is interrupted, finish it with:\n  {again}");
         }
-        result = match apply(revert, &mut plan, &mut outcome, signals).await {
+        result = match apply(&revert.client, &mut plan, &mut outcome, signals).await {
             Ok(Ending::Complete) => Ok(()),
             Ok(Ending::Interrupted) => Err(Failure::new(code::INTERRUPTED, "interrupted")),
             Err(error) if error.is_over_quota() => {
@@ -107,13 +108,14 @@ async fn finish_after_compaction(revert: &Revert, moment: &Moment) -> Result<Str
     Ok(format!("{} && {}", load::safe_compaction(&file, latest, &endpoint, &flags), revert.command(words)))
 }
 
-enum Ending {
+pub enum Ending {
     Complete,
     Interrupted,
 }
 
-async fn apply(
-    revert: &Revert,
+/// Writes a plan with a progress bar, until it is complete or a signal arrives.
+pub async fn apply(
+    client: &Client,
     plan: &mut Plan,
     outcome: &mut Outcome,
     signals: &mut Signals,
@@ -129,7 +131,7 @@ async fn apply(
         tokio::time::sleep(GRACE).await;
     };
     tokio::select! {
-        result = plan.apply(&revert.client, outcome, advance) => result?,
+        result = plan.apply(client, outcome, advance) => result?,
         () = interruption => {}
     }
     Ok(if goes_on.get() { Ending::Complete } else { Ending::Interrupted })
