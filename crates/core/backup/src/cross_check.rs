@@ -7,8 +7,6 @@ use crate::{Archive, Error, Event, Replay, Scratch, Span, Target};
 
 /// A log of so many entries is replayed within seconds.
 const SHORT_LOG_ENTRIES: u64 = 100_000;
-/// Balsa itself leaves a few pages without checksums.
-const CHECKSUMMED_SHARE_MIN: f64 = 0.99;
 
 /// The state at the mark of a base, as an older base and its log give it.
 struct Rebuilt<'a> {
@@ -27,7 +25,7 @@ pub(crate) fn open<'a>(
 ) -> Result<Replay<'a>, Error> {
     let mut replay = Replay::open(archive, span, base, scratch, observer)?;
     let digest = match replay.digest(base) {
-        Ok(digest) if !is_worth_comparing(span, base, &digest, &replay) => return Ok(replay),
+        Ok(digest) if !is_worth_comparing(span, base, &digest) => return Ok(replay),
         Err(error) if !error.is_of_one_object() => return Err(error),
         digest => digest,
     };
@@ -52,14 +50,9 @@ pub(crate) fn open<'a>(
 }
 
 /// Returns whether a base that seems intact justifies the replay of the whole log, which prolongs an outage.
-fn is_worth_comparing(span: &Span, base: &Base, digest: &Digest, opened: &Replay<'_>) -> bool {
+fn is_worth_comparing(span: &Span, base: &Base, digest: &Digest) -> bool {
     // Members compare their databases before they publish a base.
-    if digest.voters.len() > 1 {
-        return false;
-    }
-    let has_checksums =
-        opened.store().backend().read().covered_share().is_some_and(|share| share >= CHECKSUMMED_SHARE_MIN);
-    !has_checksums || base.mark.index.saturating_sub(span.first.index) <= SHORT_LOG_ENTRIES
+    digest.voters.len() <= 1 && base.mark.index.saturating_sub(span.first.index) <= SHORT_LOG_ENTRIES
 }
 
 /// Fails if the `digest` of a base differs from the state that was `replayed` up to its mark.
