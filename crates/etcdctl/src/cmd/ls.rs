@@ -49,7 +49,7 @@ async fn run(mut call: Call) -> Result<(), Failure> {
 
     let mut printer = Printer::start(style, revision);
     printer.page(&first_page)?;
-    while let Some(page) = level.next(&state).await.map_err(explain)? {
+    while let Some(page) = level.next_names(&state).await.map_err(explain)? {
         printer.page(&page)?;
     }
     printer.finish();
@@ -67,7 +67,7 @@ fn as_folder(prefix: &[u8]) -> Vec<u8> {
 async fn open(state: &State, prefix: &[u8]) -> Result<(Level, Vec<Child>), Error> {
     let folder = as_folder(prefix);
     let mut level = Level::new(&folder);
-    let mut page = level.next(state).await?.unwrap_or_default();
+    let mut page = level.next_names(state).await?.unwrap_or_default();
     if folder == prefix {
         return Ok((level, page));
     }

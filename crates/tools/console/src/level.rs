@@ -5,6 +5,9 @@ use revert::{Scan, State};
 
 use crate::key::{self, Key};
 
+/// Smaller folders are read whole, because it takes one more request to skip the rest of a folder.
+const KEYS_PER_CHILD: usize = 128;
+
 /// A key or a folder.
 pub struct Child {
     /// The whole key, or the prefix of the folder with its slash.
@@ -52,6 +55,13 @@ impl Level {
             self.scan.skip_prefix(&key.0);
         }
         Ok(Some(children))
+    }
+
+    /// Like [`Level::next`], for a caller that needs no counts. The pages shrink while they have few children.
+    pub async fn next_names(&mut self, state: &State) -> revert::Result<Option<Vec<Child>>> {
+        let children = self.next(state).await?;
+        self.scan.limit_next_page(KEYS_PER_CHILD * children.as_ref().map_or(0, Vec::len).max(1));
+        Ok(children)
     }
 
     pub(crate) fn skip_to(&mut self, key: Bytes) {

@@ -81,6 +81,11 @@ impl Scan {
         Ok(None)
     }
 
+    /// Reads at most `keys` keys with the next page, but at least one.
+    pub fn limit_next_page(&mut self, keys: usize) {
+        self.limit = keys.clamp(1, self.limit);
+    }
+
     /// Skips the keys before `key`.
     pub fn skip_to(&mut self, key: Bytes) {
         self.cursor = self.cursor.take().map(|cursor| cursor.max(key));
