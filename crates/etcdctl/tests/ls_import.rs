@@ -125,7 +125,7 @@ fn check_round_trip(sh: &Shell, exporter: &Path) {
     sh.check("{ cat f; head -c 150 f; } | etcdctl import -", 3, &["truncated"]);
     sh.check("etcdctl import keys", 3, &["--keys-only"]);
     sh.check("etcdctl import keys --allow-empty-values --dry-run", 0, &["to create"]);
-    sh.check("etcdctl import part --dry-run", 0, &["without --limit"]);
+    sh.check("cat part f | etcdctl import --dry-run", 0, &["without --limit"]);
     sh.check("etcdctl get missing -w json | etcdctl import", 0, &["has no keys"]);
     assert_eq!(sh.revision(), revision);
 
@@ -177,6 +177,24 @@ fn ls_lists_one_level() {
 #[test]
 fn ls_reads_a_large_folder_at_one_revision() {
     check_large_folder(&Shell::balsa());
+}
+
+#[test]
+fn ls_skips_most_keys_of_its_folders() {
+    let sh = Shell::balsa();
+    let sent_bytes = || {
+        let metrics = cluster::http_get(sh.cluster.members[0].ports.client, "/metrics").unwrap();
+        let value =
+            metrics.lines().find_map(|line| line.strip_prefix("etcd_network_client_grpc_sent_bytes_total "));
+        value.unwrap().parse::<f64>().unwrap()
+    };
+    sh.write_dump("f", (0..10_000).map(|n| format!("{:02}/{n:097}", n / 500)), "v");
+    sh.run("etcdctl import f");
+
+    let before = sent_bytes();
+    assert_eq!(sh.run("etcdctl ls").lines().count(), 20);
+    let listed_bytes = sent_bytes() - before;
+    assert!(listed_bytes < 500_000.0, "{listed_bytes} bytes for 1 MB of keys");
 }
 
 #[test]

@@ -18,6 +18,8 @@ use crate::flag::{Flags, Kind, flag};
 use crate::signals::Signals;
 use crate::{global, help, past};
 
+const AGAIN: &str = "To finish the import, run it again.";
+
 pub static COMMAND: Command = Command {
     usage: "import [options] <file or ->",
     group: help::KEY_VALUE,
@@ -67,8 +69,8 @@ async fn run(mut call: Call) -> Result<(), Failure> {
                     format!("{count} could not be written; see the list of skipped keys"),
                 ))
             }
-            Ok(Ending::Interrupted) => Err(Failure::new(code::INTERRUPTED, "interrupted")),
-            Err(error) => Err(explain(error)),
+            Ok(Ending::Interrupted) => Err(with_note(Failure::new(code::INTERRUPTED, "interrupted"), AGAIN)),
+            Err(error) => Err(with_note(explain(error), AGAIN)),
         };
     }
 
@@ -78,7 +80,7 @@ async fn run(mut call: Call) -> Result<(), Failure> {
         print_lists(&plan, flags);
         println!("{}", summary(&plan, &outcome, flags.is_on("dry-run")));
     }
-    result.map_err(|failure| with_note(failure, "To finish the import, run it again."))
+    result
 }
 
 fn read(Call { flags, args, .. }: &Call) -> Result<Dump, Failure> {

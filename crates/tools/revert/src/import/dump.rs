@@ -80,8 +80,7 @@ impl Dump {
                 return Err(format!("it has no field \"kvs\"; {ADVICE}"));
             }
             has_count |= is_nonzero(count.as_ref());
-            // Of several pages, only the last one tells whether keys are missing.
-            has_more = more == Some(true);
+            has_more |= more == Some(true);
             dump.add(kvs.unwrap_or_default(), allow_empty_values)?;
         }
 
@@ -93,7 +92,7 @@ impl Dump {
         }
         if has_more {
             let text =
-                "the file has only a part of its range; for all keys, run `etcdctl get` without --limit";
+                "the file may have only a part of its range; for all keys, run `etcdctl get` without --limit";
             dump.warnings.push(text.into());
         }
         Ok(dump)
@@ -176,7 +175,7 @@ mod tests {
             format!("Password: \n{PLAIN}").into(),
             PLAIN.replace('7', "7.5e+18").into(),
             PLAIN.replace('7', r#""7""#).replace(r#""version":1"#, r#""lease":"0""#).into(),
-            (PLAIN.replace(r#""count":3"#, r#""more":true"#) + r#"{"header":{}}"#).into(),
+            (PLAIN.to_owned() + r#"{"header":{}}"#).into(),
         ];
         for form in forms {
             let dump = Dump::parse(form, false).unwrap();
