@@ -69,6 +69,7 @@ impl Shell {
 
 fn check_levels(sh: &Shell) {
     assert_eq!(sh.ls(""), "");
+    sh.check("etcdctl ls /", 0, &["without a prefix"]);
     let keys = b"\0 \x1b[2J\n /r/a/1 /r/b /top app app/1 app/d/1 app/d/2 apple e/ \xff/\xff/1 \xff\xff";
     sh.write_dump("f", keys.split(|byte| *byte == b' '), "v");
     sh.run("etcdctl import f");
@@ -123,6 +124,7 @@ fn check_round_trip(sh: &Shell, exporter: &Path) {
     let preview = sh.check("etcdctl import f --dry-run", 0, &["5 to create", r"i/\xff"]);
     assert!(!preview.contains("secret"));
     sh.check("{ cat f; head -c 150 f; } | etcdctl import -", 3, &["truncated"]);
+    sh.check("gzip < f | etcdctl import", 3, &["gzip -dc"]);
     sh.check("etcdctl import keys", 3, &["--keys-only"]);
     sh.check("etcdctl import keys --allow-empty-values --dry-run", 0, &["to create"]);
     sh.check("cat part f | etcdctl import --dry-run", 0, &["without --limit"]);

@@ -53,6 +53,9 @@ async fn run(mut call: Call) -> Result<(), Failure> {
         printer.page(&page)?;
     }
     printer.finish();
+    if prefix == "/" && first_page.is_empty() {
+        eprintln!("No key begins with \"/\". For the top level, run `etcdctl ls` without a prefix.");
+    }
     Ok(())
 }
 

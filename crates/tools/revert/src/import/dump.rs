@@ -130,6 +130,9 @@ impl Dump {
 }
 
 fn decode(bytes: Vec<u8>) -> Result<String, String> {
+    if bytes.starts_with(b"\x1f\x8b") {
+        return Err("it is compressed; run `gzip -dc FILE | etcdctl import -`".into());
+    }
     let mut text = golang::yaml::decode(bytes).map_err(|error| {
         format!("line {} is not text; {ADVICE}. For a snapshot, use `etcdctl revert --snapshot`", error.line)
     })?;
