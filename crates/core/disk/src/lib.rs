@@ -13,6 +13,7 @@ mod os;
 mod pinned;
 mod space;
 mod system;
+mod zeros;
 
 use std::io::{self, IoSlice};
 use std::path::Path;
@@ -23,6 +24,7 @@ pub use mem::{MemDisk, SpaceReport};
 pub use os::OsDisk;
 pub use pinned::PinnedDisk;
 pub use space::{can_spare, is_full, with_reserve};
+pub use zeros::{is_zeros, pad_with_zeros};
 
 /// A file system, real or simulated.
 pub trait Disk: Send + Sync + 'static {

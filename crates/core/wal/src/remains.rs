@@ -7,7 +7,7 @@ use raft::Index;
 
 use crate::reader::{parse_entry, parse_state};
 use crate::record::{self, HEADER_LEN, Record};
-use crate::segment::{End, Segment, is_zeros};
+use crate::segment::{End, SECTOR, Segment, is_zeros};
 use crate::{Error, Kind};
 
 /// The data after the end of the readable log.
@@ -38,7 +38,7 @@ pub(crate) fn read(segment: &Segment, end: &End) -> Result<Option<Remains>, Erro
     let (mut rest, mut previous, mut follows_state) = (&bytes[..], None, false);
     while rest.len() >= HEADER_LEN as usize {
         let Some(record) = take_record(&mut rest) else {
-            (rest, previous) = (&rest[HEADER_LEN as usize..], None);
+            (rest, previous) = (skip_gap(rest), None);
             continue;
         };
         // The checksums form a chain, so the first record after a gap only serves to verify the next.
@@ -57,6 +57,13 @@ pub(crate) fn read(segment: &Segment, end: &End) -> Result<Option<Remains>, Erro
         }
     }
     Ok(Some(remains))
+}
+
+/// Returns what follows a word that begins no record. Also skips whole sectors of zeros, which fill most of a segment.
+pub(crate) fn skip_gap(bytes: &[u8]) -> &[u8] {
+    let rest = &bytes[HEADER_LEN as usize..];
+    let sectors = rest.chunks_exact(SECTOR as usize).take_while(|sector| disk::is_zeros(sector)).count();
+    &rest[sectors * SECTOR as usize..]
 }
 
 /// Removes a well-formed frame from `bytes`. Its data is skipped as a whole, because a client's value can look like a log.

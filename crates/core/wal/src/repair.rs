@@ -57,7 +57,10 @@ fn copy(disk: &dyn Disk, file: &dyn File, range: Range<u64>, to: &Path) -> io::R
     for at in range.clone().step_by(CHUNK as usize) {
         let chunk = &mut buffer[..CHUNK.min(range.end - at) as usize];
         file.read_exact_at(chunk, at)?;
-        let Some(last) = chunk.iter().rposition(|byte| *byte != 0) else { continue };
+        if disk::is_zeros(chunk) {
+            continue;
+        }
+        let last = chunk.iter().rposition(|byte| *byte != 0).unwrap_or(0);
         if !disk::can_spare(disk, disk::parent(to), last as u64 + 1) {
             return Err(io::ErrorKind::StorageFull.into());
         }

@@ -11,7 +11,7 @@ use crate::Error;
 use crate::record::{self, HEADER_LEN, Kind, Record};
 
 /// The disk writes sectors atomically. A crash may lose some sectors of a write.
-const SECTOR: u64 = 512;
+pub(crate) const SECTOR: u64 = 512;
 /// Size of the read buffer.
 const WINDOW: usize = 1 << 20;
 /// Names of segments that are being created. They alternate, as in etcd.
@@ -70,11 +70,10 @@ fn is_empty(disk: &dyn Disk, path: &Path) -> Result<bool, Error> {
 /// Returns whether `file` contains only zeros from `at` to `len`.
 pub(crate) fn is_zeros(file: &dyn File, mut at: u64, len: u64) -> std::io::Result<bool> {
     let mut chunk = vec![0; (WINDOW as u64).min(len.saturating_sub(at)) as usize];
-    let zeros = chunk.clone();
     while at < len {
         let n = chunk.len().min((len - at) as usize);
         file.read_exact_at(&mut chunk[..n], at)?;
-        if chunk[..n] != zeros[..n] {
+        if !disk::is_zeros(&chunk[..n]) {
             return Ok(false);
         }
         at += n as u64;
@@ -262,7 +261,7 @@ impl<'a> Frames<'a> {
         if offset < self.window_at || end > self.window_at + self.window.len() as u64 {
             let n = (end - offset).max(WINDOW as u64).min(self.len - offset);
             self.window.clear();
-            self.window.resize(n as usize, 0);
+            disk::pad_with_zeros(&mut self.window, n as usize);
             self.window_at = offset;
             let read = self.segment.file.read_exact_at(&mut self.window, offset);
             read.map_err(Error::io("read", &self.segment.path))?;
@@ -279,7 +278,7 @@ impl<'a> Frames<'a> {
         let left = self.len.checked_sub(self.at).ok_or_else(|| self.damaged("segment was truncated"))?;
         if left < HEADER_LEN {
             let rest = self.load(self.at, self.len)?;
-            let zeros = self.window[rest].iter().all(|b| *b == 0);
+            let zeros = disk::is_zeros(&self.window[rest]);
             return Ok(if zeros { Next::End } else { Next::Torn("file ends within a length field".into()) });
         }
         let header = self.load(self.at, self.at + HEADER_LEN)?;
@@ -312,7 +311,7 @@ impl<'a> Frames<'a> {
     fn end(&mut self) -> Result<Next<'_>, Error> {
         let sector_end = (self.at / SECTOR + 1) * SECTOR;
         let rest = self.load(self.at, sector_end.min(self.len))?;
-        match self.window[rest].iter().all(|b| *b == 0) {
+        match disk::is_zeros(&self.window[rest]) {
             true => Ok(Next::End),
             false => self.noise("length field is zero, but data follows".into()),
         }
@@ -367,7 +366,7 @@ fn has_lost_sector(mut bytes: &[u8], mut offset: u64) -> bool {
     while !bytes.is_empty() {
         let n = ((SECTOR - offset % SECTOR) as usize).min(bytes.len());
         let (chunk, rest) = bytes.split_at(n);
-        if chunk.iter().all(|b| *b == 0) {
+        if disk::is_zeros(chunk) {
             return true;
         }
         (bytes, offset) = (rest, offset + n as u64);

@@ -10,7 +10,7 @@ use raft::{ConfChangeKind, Entry, Index, MemberId, Term};
 
 use crate::reader::{parse_entry, parse_snapshot, parse_state};
 use crate::record::{HEADER_LEN, Kind, Record};
-use crate::remains::take_record;
+use crate::remains::{skip_gap, take_record};
 use crate::segment::Name;
 use crate::{Error, SnapshotRecord, codec};
 
@@ -79,7 +79,7 @@ impl Wreck {
         while let Some(word) = rest.get(..HEADER_LEN as usize) {
             let Some(record) = take_record(&mut rest) else {
                 self.has_damaged_end |= word != [0; HEADER_LEN as usize];
-                (rest, chains) = (&rest[word.len()..], None);
+                (rest, chains) = (skip_gap(rest), None);
                 continue;
             };
             let computed = chains.map(|chains| chains.map(|chain| crc32c::crc32c_append(chain, record.data)));

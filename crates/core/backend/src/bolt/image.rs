@@ -154,7 +154,8 @@ pub(super) fn branch_image(children: &[WrittenPage], page_size: usize) -> Result
 
 fn pad(mut image: Vec<u8>, page_size: Option<usize>) -> Vec<u8> {
     if let Some(page_size) = page_size {
-        image.resize(image.len().next_multiple_of(page_size), 0);
+        let len = image.len().next_multiple_of(page_size);
+        disk::pad_with_zeros(&mut image, len);
     }
     image
 }

@@ -112,7 +112,7 @@ impl SnapshotSource {
             return Ok(Cow::Borrowed(self.snapshot.pages.raw(id)?.1));
         }
         let mut bytes = start.to_vec();
-        bytes.resize(len as usize, 0);
+        disk::pad_with_zeros(&mut bytes, len as usize);
         let read =
             self.snapshot.file.read_exact_at(&mut bytes[start.len()..], id * page_size + start.len() as u64);
         read.map_err(Error::disk("read a node of the bolt file"))?;

@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use fastrand::Rng;
 
+use crate::is_zeros;
+
 const PAGE: usize = 4096;
 pub(super) const SECTOR: u64 = 512;
 
@@ -37,7 +39,7 @@ impl Content {
         }
         for (page, within, part) in split(offset, data.len()) {
             let data = &data[part];
-            if data.iter().all(|b| *b == 0) && !self.pages.contains_key(&page) {
+            if is_zeros(data) && !self.pages.contains_key(&page) {
                 continue;
             }
             let bytes = self.pages.entry(page).or_insert_with(|| Arc::new([0; PAGE]));
@@ -141,7 +143,7 @@ impl Versions {
 
     pub(super) fn write(&mut self, data: &[u8], offset: u64) {
         self.current.write(data, offset);
-        let change = if data.len() > PAGE && data.iter().all(|b| *b == 0) {
+        let change = if data.len() > PAGE && is_zeros(data) {
             Change::Zeros { len: data.len() as u64, offset }
         } else {
             Change::Write { data: data.to_vec(), offset }
