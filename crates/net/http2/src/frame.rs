@@ -70,10 +70,12 @@ impl Head {
 }
 
 pub(crate) fn put_head(out: &mut impl BufMut, len: usize, kind: u8, flags: u8, stream: u32) {
-    out.put_uint(len as u64, 3);
-    out.put_u8(kind);
-    out.put_u8(flags);
-    out.put_u32(stream);
+    let mut head = [0; HEAD_LEN];
+    head[..3].copy_from_slice(&(len as u32).to_be_bytes()[1..]);
+    head[3] = kind;
+    head[4] = flags;
+    head[5..].copy_from_slice(&stream.to_be_bytes());
+    out.put_slice(&head);
 }
 
 pub(crate) fn put_window_update(out: &mut impl BufMut, stream: u32, increment: u32) {

@@ -48,12 +48,12 @@ impl Connection {
             if input.len() < frame::HEAD_LEN + head.len {
                 break;
             }
-            input.advance(frame::HEAD_LEN);
             if head.kind == frame::DATA && self.block.is_none() {
+                input.advance(frame::HEAD_LEN);
                 self.data_frame(head, input.split_to(head.len).freeze(), events)?;
             } else {
-                self.frame(head, &input[..head.len], events)?;
-                input.advance(head.len);
+                self.frame(head, &input[frame::HEAD_LEN..][..head.len], events)?;
+                input.advance(frame::HEAD_LEN + head.len);
             }
         }
         Ok(())
