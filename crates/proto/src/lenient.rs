@@ -122,8 +122,11 @@ impl Buf for CopyingBuf<'_> {
 /// The reason why the message is malformed.
 #[cold]
 pub fn canonicalize<M: Name>(bytes: &[u8], invalid: InvalidUtf8) -> Result<Bytes, Malformed> {
-    let name = M::full_name();
-    let root = MESSAGES.binary_search_by(|(known, _)| (*known).cmp(&name)).expect("every message is listed");
+    canonicalize_named(&M::full_name(), bytes, invalid)
+}
+
+fn canonicalize_named(name: &str, bytes: &[u8], invalid: InvalidUtf8) -> Result<Bytes, Malformed> {
+    let root = MESSAGES.binary_search_by(|(known, _)| (*known).cmp(name)).expect("every message is listed");
     let mut out = Vec::with_capacity(bytes.len());
     // For each enclosing message: its type, the number of input bytes after it, and the position of its length in the
     // output.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use disk::{Disk, PinnedDisk};
+use futures_util::future::LocalBoxFuture;
 use golang::hex;
 use grpc::security::Security;
 use grpc::server::{Server, Service};
@@ -68,11 +69,20 @@ pub struct Services {
 impl Life {
     /// Opens listeners and files, and starts the threads. Calls `on_bound` before the files are opened. Must be called
     /// inside a runtime.
-    pub async fn start(
+    pub fn start(
         config: Arc<Settings>,
         host: Host,
         hooks: Hooks,
-        on_bound: impl FnOnce(),
+        on_bound: &mut dyn FnMut(),
+    ) -> LocalBoxFuture<'_, Result<Life, StartError>> {
+        Box::pin(Life::open(config, host, hooks, on_bound))
+    }
+
+    async fn open(
+        config: Arc<Settings>,
+        host: Host,
+        hooks: Hooks,
+        on_bound: &mut dyn FnMut(),
     ) -> Result<Life, StartError> {
         store::report_stalls_to(|reason| log::error!("cannot apply an entry; retrying", "error" = reason));
         let (client_limits, peer_limits) = listeners::limits(&config, resources::connection_limits()?);
@@ -238,60 +248,62 @@ impl Life {
     ///
     /// # Errors
     /// The check of a feature has failed.
-    async fn serve(&mut self, services: Services) -> Result<(), String> {
-        let Some(Listeners { clients, http, peers, mut metrics }) = self.listeners.take() else {
-            return Ok(());
-        };
-        let engine = &self.engine;
-        self.standby.set_reason("this member is comparing its data with the other members");
-        for feature in &self.features {
-            feature.check().await?;
-        }
-        self.standby
-            .set_reason("this member waits for a quorum, or catches up with it; start the other members");
-        // The metrics ports would report readiness as soon as there is a leader.
-        let awaits_root = task::root_user::is_pending(engine);
-        let late_metrics = if awaits_root { std::mem::take(&mut metrics) } else { Vec::new() };
-        self.serve_peers_and_metrics(&services, peers, metrics);
-        self.failure.spawn_task(engine.waiters().clone().sweep(engine.request_timeout()));
-        self.failure.spawn_task(ReadRounds::run(engine.clone()));
-        self.failure.spawn_task(task::version::run(engine.clone()));
-        self.failure.spawn_task(task::advance::run(engine.clone()));
-        self.failure.spawn_task(task::certificates::run(engine.clone()));
-        self.features.iter().for_each(|feature| self.failure.spawn_task(feature.clone().run()));
-        self.failure.spawn_task(task::purge(engine.clone(), self.threads.snap.clone()));
-        self.failure.spawn_task(task::flags::run(engine.clone()));
-        if awaits_root {
-            self.standby.set_reason(
+    fn serve(&mut self, services: Services) -> LocalBoxFuture<'_, Result<(), String>> {
+        Box::pin(async move {
+            let Some(Listeners { clients, http, peers, mut metrics }) = self.listeners.take() else {
+                return Ok(());
+            };
+            let engine = &self.engine;
+            self.standby.set_reason("this member is comparing its data with the other members");
+            for feature in &self.features {
+                feature.check().await?;
+            }
+            self.standby
+                .set_reason("this member waits for a quorum, or catches up with it; start the other members");
+            // The metrics ports would report readiness as soon as there is a leader.
+            let awaits_root = task::root_user::is_pending(engine);
+            let late_metrics = if awaits_root { std::mem::take(&mut metrics) } else { Vec::new() };
+            self.serve_peers_and_metrics(&services, peers, metrics);
+            self.failure.spawn_task(engine.waiters().clone().sweep(engine.request_timeout()));
+            self.failure.spawn_task(ReadRounds::run(engine.clone()));
+            self.failure.spawn_task(task::version::run(engine.clone()));
+            self.failure.spawn_task(task::advance::run(engine.clone()));
+            self.failure.spawn_task(task::certificates::run(engine.clone()));
+            self.features.iter().for_each(|feature| self.failure.spawn_task(feature.clone().run()));
+            self.failure.spawn_task(task::purge(engine.clone(), self.threads.snap.clone()));
+            self.failure.spawn_task(task::flags::run(engine.clone()));
+            if awaits_root {
+                self.standby.set_reason(
                 "this member waits for a quorum that enables authentication; start the other members, or read the leader's log",
             );
-            task::root_user::run(engine).await;
-            self.serve_metrics(&services, late_metrics);
-        }
-        let mut listeners = Some((clients, http));
-        let mut open =
-            || listeners.take().map(|(clients, http)| self.serve_clients(&services, clients, http));
-        let open_early = async {
-            self.wait_stranded().await;
-            log::warning!(
-                "no quorum responds; serving only status, members and snapshots. Run 'etcdctl diagnostic'"
-            );
-            self.features.iter().cloned().for_each(Feature::stranded);
+                task::root_user::run(engine).await;
+                self.serve_metrics(&services, late_metrics);
+            }
+            let mut listeners = Some((clients, http));
+            let mut open =
+                || listeners.take().map(|(clients, http)| self.serve_clients(&services, clients, http));
+            let open_early = async {
+                self.wait_stranded().await;
+                log::warning!(
+                    "no quorum responds; serving only status, members and snapshots. Run 'etcdctl diagnostic'"
+                );
+                self.features.iter().cloned().for_each(Feature::stranded);
+                open();
+                std::future::pending().await
+            };
+            tokio::select! {
+                () = task::publish::run(engine.clone()) => {}
+                () = open_early => {}
+            }
+            task::root_user::log_state(engine);
+            let _ = tokio::time::timeout(CONNECT_TIME, self.wait_connected()).await;
+            self.features.iter().cloned().for_each(Feature::ready);
+            engine.leadership().publish_start();
+            log::info!("ready to serve client requests");
+            lifecycle_log::ready(&self.started);
             open();
-            std::future::pending().await
-        };
-        tokio::select! {
-            () = task::publish::run(engine.clone()) => {}
-            () = open_early => {}
-        }
-        task::root_user::log_state(engine);
-        let _ = tokio::time::timeout(CONNECT_TIME, self.wait_connected()).await;
-        self.features.iter().cloned().for_each(Feature::ready);
-        engine.leadership().publish_start();
-        log::info!("ready to serve client requests");
-        lifecycle_log::ready(&self.started);
-        open();
-        Ok(())
+            Ok(())
+        })
     }
 
     /// Returns when the running peers count this member as connected. Scripts wait 5 s from its readiness until they change

@@ -29,8 +29,8 @@ pub async fn start(
             backup_has_history: Upkeep::backup_probe(&config),
             is_move_accepted: supervisor.is_move_accepted(),
         };
-        let on_bound = || tracer = Tracer::start(&config.tracing);
-        let mut life = Life::start(config.clone(), host, hooks, on_bound).await?;
+        let mut on_bound = || tracer = Tracer::start(&config.tracing);
+        let mut life = Life::start(config.clone(), host, hooks, &mut on_bound).await?;
         let engine = life.engine().clone();
         let audit = match audit.map(|log| log.start(engine.id(), engine.stats().clone())).transpose() {
             Ok(audit) => audit,

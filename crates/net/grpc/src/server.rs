@@ -83,7 +83,18 @@ impl Server {
         stop: watch::Receiver<bool>,
         on_start: impl Fn(usize) + Send + Sync + 'static,
     ) -> std::io::Result<Server> {
-        let on_start = Arc::new(on_start);
+        Server::start_loops(name, count, limits, refusals, stop, Arc::new(on_start))
+    }
+
+    /// Not generic, so that the code of connections is compiled once, and in this crate.
+    fn start_loops(
+        name: &str,
+        count: usize,
+        limits: Limits,
+        refusals: Arc<Refusals>,
+        stop: watch::Receiver<bool>,
+        on_start: Arc<dyn Fn(usize) + Send + Sync>,
+    ) -> std::io::Result<Server> {
         let (mut loops, mut threads) = (Vec::new(), Vec::new());
         let tracker = ConnectionTracker::new(limits.connections_max, limits.memory_max_bytes, refusals);
         for at in 0..count.max(1) {

@@ -105,20 +105,23 @@ impl Pool {
     ) -> oneshot::Receiver<T> {
         let (sender, result) = oneshot::channel();
         // The panic hook reports a panic, and the caller may have left.
-        let job = move || drop(catch_unwind(AssertUnwindSafe(|| sender.send(work()))));
+        self.enqueue(Box::new(move || drop(catch_unwind(AssertUnwindSafe(|| sender.send(work()))))));
+        result
+    }
+
+    fn enqueue(&self, job: Job) {
         let mut state = self.shared.state.lock();
         if state.is_closed {
-            return result;
+            return;
         }
         let needs_thread = state.threads < (*THREADS_MAX).min(state.busy_threads + state.queue.len() + 1);
         if needs_thread && self.start_thread(&mut state).is_err() && state.threads == 0 {
             drop(state);
             job();
         } else {
-            state.queue.push_back(Box::new(job));
+            state.queue.push_back(job);
             self.shared.job_queued.notify_one();
         }
-        result
     }
 
     fn start_thread(&self, state: &mut State) -> io::Result<()> {

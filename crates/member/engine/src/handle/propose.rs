@@ -36,48 +36,66 @@ fn reserve(budget: &Semaphore, bytes: usize) -> Result<Option<SemaphorePermit<'_
     budget.try_acquire_many(kib).map(Some).map_err(|_| status::TOO_MANY_REQUESTS)
 }
 
+/// A message that can be proposed. As a trait object, it lets all kinds of requests share the code of a proposal.
+pub trait Request: Sync {
+    /// Returns the length of the encoded message.
+    fn len_bytes(&self) -> usize;
+    /// Appends the encoded message.
+    fn append_to(&self, out: &mut Vec<u8>);
+}
+
+impl<M: prost::Message> Request for M {
+    fn len_bytes(&self) -> usize {
+        self.encoded_len()
+    }
+
+    fn append_to(&self, out: &mut Vec<u8>) {
+        self.encode_raw(out);
+    }
+}
+
 impl Engine {
     /// Proposes a request and waits until this member has applied it. The entry is encoded again from the decoded
     /// request, so that every member can decode it even if the client sent unknown or malformed fields.
-    pub async fn propose<M: prost::Message>(
+    pub async fn propose(
         &self,
         auth_info: &AuthInfo,
         field: Field,
-        request: &M,
+        request: &dyn Request,
     ) -> Result<Response, Status> {
         self.propose_in(&(), auth_info, field, request).await
     }
 
     /// Like [`Engine::propose`], and records the steps of the proposal in `span`.
-    pub async fn propose_in<M: prost::Message>(
+    pub async fn propose_in(
         &self,
         span: &impl Span,
         auth_info: &AuthInfo,
         field: Field,
-        request: &M,
+        request: &dyn Request,
     ) -> Result<Response, Status> {
         outcome(span, self.propose_once(span, auth_info, field, request, None).await)
     }
 
     /// Like [`Engine::propose_in`], but the proposal is dropped unless the precondition holds. It is never forwarded.
-    pub async fn propose_as_leader<M: prost::Message>(
+    pub async fn propose_as_leader(
         &self,
         precondition: Precondition,
         span: &impl Span,
         auth_info: &AuthInfo,
         field: Field,
-        request: &M,
+        request: &dyn Request,
     ) -> Result<Response, Status> {
         outcome(span, self.propose_once(span, auth_info, field, request, Some(precondition)).await)
     }
 
     /// Returns the result of the applied entry, or the reason why there is none.
-    async fn propose_once<M: prost::Message>(
+    async fn propose_once(
         &self,
         span: &impl Span,
         auth_info: &AuthInfo,
         field: Field,
-        request: &M,
+        request: &dyn Request,
         precondition: Option<Precondition>,
     ) -> Result<Result<Response, ApplyError>, Status> {
         self.check_apply_gap(field)?;
@@ -282,10 +300,10 @@ fn proposal_failed(stats: &Stats, reason: ProposalError) -> Status {
 }
 
 /// Encodes an `InternalRaftRequest` with a header and one request field.
-fn encode_request<M: prost::Message>(id: u64, auth_info: &AuthInfo, field: Field, request: &M) -> Bytes {
+fn encode_request(id: u64, auth_info: &AuthInfo, field: Field, request: &dyn Request) -> Bytes {
     let header =
         pb::RequestHeader { id, username: auth_info.user.clone(), auth_revision: auth_info.revision };
-    let (header_len, request_len) = (header.encoded_len(), request.encoded_len());
+    let (header_len, request_len) = (header.encoded_len(), request.len_bytes());
     let framed_len = |number, len: usize| key_len(number) + encoded_len_varint(len as u64) + len;
     // The exact capacity lets the vector become `Bytes` without a copy.
     let len = framed_len(field as u32, request_len) + framed_len(100, header_len);
@@ -293,7 +311,7 @@ fn encode_request<M: prost::Message>(id: u64, auth_info: &AuthInfo, field: Field
     let put_request = |out: &mut Vec<u8>| {
         encode_key(field as u32, WireType::LengthDelimited, out);
         encode_varint(request_len as u64, out);
-        request.encode_raw(out);
+        request.append_to(out);
     };
     if (field as u32) < 100 {
         put_request(&mut out);

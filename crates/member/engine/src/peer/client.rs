@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use golang::{Scheme, Url};
 use grpc::response_body::Body;
 use http::{HeaderValue, Request, Response, header};
@@ -167,40 +168,43 @@ impl Dialer {
     }
 
     /// Connects to the peer URL `url`. The connection fails when sent data is not acknowledged within `send_timeout`.
-    pub(super) async fn connect(
-        &self,
-        url: &str,
+    pub(super) fn connect<'a>(
+        &'a self,
+        url: &'a str,
         send_timeout: Option<Duration>,
-    ) -> Result<(Box<dyn Stream>, Host), Error> {
-        if self.permitted.lock().as_ref().is_some_and(|permitted| !permitted.contains(url)) {
-            return Err(Error::Url(format!(
-                "with --update-peer-urls, {url} is not called, because the members file omits it"
-            )));
-        }
-        let url = Url::parse(url).map_err(Error::Url)?;
-        if url.is_socket_file() {
-            // Peers do not use TLS on Unix sockets, even with the scheme `unixs`.
-            let socket = tokio::time::timeout(self.timeout, UnixStream::connect(&url.host)).await;
-            let socket = socket.map_err(|_| Error::Timeout)?.map_err(|e| Error::Dial("unix", url.host, e))?;
-            return Ok((Box::new(socket), Host(None)));
-        }
-        let dialed =
-            tokio::time::timeout(self.timeout, dial(&url.host, self.local_address, send_timeout)).await;
-        if matches!(dialed, Ok(Ok(_))) {
-            self.unreachable.lock().remove(&url.host);
-        } else {
-            self.unreachable.lock().insert(url.host.clone());
-        }
-        let dial_failed = |error| Error::Dial("tcp", url.host.clone(), error);
-        let socket = dialed.map_err(|_| Error::Timeout)?.map_err(dial_failed)?;
-        let host = Host(Some(socket.peer_addr().map_err(dial_failed)?.ip().to_canonical()));
-        if url.scheme != Scheme::Https {
-            return Ok((Box::new(socket), host));
-        }
-        let handshake = Box::pin(self.tls.connector()?.connect(tls::LongReads::new(socket), url.host_name()));
-        let stream =
-            tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await.map_err(|_| Error::Timeout)??;
-        Ok((Box::new(stream), host))
+    ) -> BoxFuture<'a, Result<(Box<dyn Stream>, Host), Error>> {
+        Box::pin(async move {
+            if self.permitted.lock().as_ref().is_some_and(|permitted| !permitted.contains(url)) {
+                return Err(Error::Url(format!(
+                    "with --update-peer-urls, {url} is not called, because the members file omits it"
+                )));
+            }
+            let url = Url::parse(url).map_err(Error::Url)?;
+            if url.is_socket_file() {
+                // Peers do not use TLS on Unix sockets, even with the scheme `unixs`.
+                let socket = tokio::time::timeout(self.timeout, UnixStream::connect(&url.host)).await;
+                let socket =
+                    socket.map_err(|_| Error::Timeout)?.map_err(|e| Error::Dial("unix", url.host, e))?;
+                return Ok((Box::new(socket) as Box<dyn Stream>, Host(None)));
+            }
+            let dialed =
+                tokio::time::timeout(self.timeout, dial(&url.host, self.local_address, send_timeout)).await;
+            if matches!(dialed, Ok(Ok(_))) {
+                self.unreachable.lock().remove(&url.host);
+            } else {
+                self.unreachable.lock().insert(url.host.clone());
+            }
+            let dial_failed = |error| Error::Dial("tcp", url.host.clone(), error);
+            let socket = dialed.map_err(|_| Error::Timeout)?.map_err(dial_failed)?;
+            let host = Host(Some(socket.peer_addr().map_err(dial_failed)?.ip().to_canonical()));
+            if url.scheme != Scheme::Https {
+                return Ok((Box::new(socket), host));
+            }
+            let handshake = self.tls.connector()?.connect(tls::LongReads::new(socket), url.host_name());
+            let stream =
+                tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await.map_err(|_| Error::Timeout)??;
+            Ok((Box::new(stream), host))
+        })
     }
 
     /// Sends a request over a new connection, and returns the response while its body may still be arriving. The
@@ -224,32 +228,33 @@ impl Dialer {
 
     /// Sends a request to the peer URL `url` and returns the whole response. Fails if the body is longer than
     /// `body_max` bytes. The URI of `request` is a path.
-    pub async fn request(
-        &self,
-        url: &str,
+    pub fn request<'a>(
+        &'a self,
+        url: &'a str,
         request: Request<Bytes>,
         body_max: usize,
         timeout: Duration,
-    ) -> Result<Response<Bytes>, Error> {
-        let (head, body) = request.into_parts();
-        let body = if body.is_empty() { Body::Empty } else { Body::from_bytes(body) };
-        let exchange = async {
-            let request = with_host(url, Request::from_parts(head, body))?;
-            let dial =
-                async { Box::pin(self.connect(url, Some(self.timeout))).await.map(|(stream, _)| stream) };
-            let (response, connection) = self.idle.send(url, request, dial).await?;
-            let (head, body) = response.into_parts();
-            let body = collect(body, body_max).await?;
-            self.idle.keep(url, connection);
-            Ok(Response::from_parts(head, body))
-        };
-        let response = tokio::time::timeout(timeout, exchange).await.unwrap_or(Err(Error::Timeout));
-        if response.is_err() {
-            // The host may have failed without closing its connections. Discard all idle connections to it, so that the
-            // next request opens a new one.
-            self.idle.discard(url);
-        }
-        response
+    ) -> BoxFuture<'a, Result<Response<Bytes>, Error>> {
+        Box::pin(async move {
+            let (head, body) = request.into_parts();
+            let body = if body.is_empty() { Body::Empty } else { Body::from_bytes(body) };
+            let exchange = async {
+                let request = with_host(url, Request::from_parts(head, body))?;
+                let dial = async { self.connect(url, Some(self.timeout)).await.map(|(stream, _)| stream) };
+                let (response, connection) = self.idle.send(url, request, dial).await?;
+                let (head, body) = response.into_parts();
+                let body = collect(body, body_max).await?;
+                self.idle.keep(url, connection);
+                Ok(Response::from_parts(head, body))
+            };
+            let response = tokio::time::timeout(timeout, exchange).await.unwrap_or(Err(Error::Timeout));
+            if response.is_err() {
+                // The host may have failed without closing its connections. Discard all idle connections to it, so that the
+                // next request opens a new one.
+                self.idle.discard(url);
+            }
+            response
+        })
     }
 }
 

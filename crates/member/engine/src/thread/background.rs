@@ -10,10 +10,11 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Weak};
 
+use futures_util::future::BoxFuture;
 use load::{Demand, Flow, Limits};
 use parking_lot::Mutex;
 use tls::blocking::Pool;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use grpc::listener::Remote;
 
@@ -59,11 +60,14 @@ pub struct WorkLimit {
 }
 
 /// A place in a [`WorkLimit`].
-struct Slot(Arc<Gate>);
+struct Place {
+    slots: Arc<Gate>,
+    _of_connection: Option<OwnedSemaphorePermit>,
+}
 
-impl Drop for Slot {
+impl Drop for Place {
     fn drop(&mut self) {
-        self.0.leave(SLOT.cost);
+        self.slots.leave(SLOT.cost);
     }
 }
 
@@ -144,20 +148,12 @@ impl Background {
         limit: &WorkLimit,
         work: impl FnOnce(&Cancellation) -> T + Send + 'static,
     ) -> Option<T> {
-        // The semaphore is never closed, and the queue is never full.
-        let connection = match remote {
-            Some(remote) => Some(limit.connection(remote).acquire_owned().await.ok()?),
-            None => None,
-        };
-        if let Err(ticket) = limit.slots.enter(flow, SLOT) {
-            ticket.wait().await.then_some(())?;
-        }
-        let slot = Slot(limit.slots.clone());
+        let place = limit.wait_for_place(flow, remote).await?;
         let waiting = Arc::new(());
         let cancellation = Cancellation(Arc::downgrade(&waiting));
         let done = self.run(move || {
-            // The permits are held until the work is done, even if the caller no longer waits.
-            let _permits = (connection, slot);
+            // The place is held until the work is done, even if the caller no longer waits.
+            let _place = place;
             work(&cancellation)
         });
         let done = done.await;
@@ -167,6 +163,20 @@ impl Background {
 }
 
 impl WorkLimit {
+    fn wait_for_place(&self, flow: Flow, remote: Option<Remote>) -> BoxFuture<'_, Option<Place>> {
+        Box::pin(async move {
+            // The semaphore is never closed, and the queue is never full.
+            let connection = match remote {
+                Some(remote) => Some(self.connection(remote).acquire_owned().await.ok()?),
+                None => None,
+            };
+            if let Err(ticket) = self.slots.enter(flow, SLOT) {
+                ticket.wait().await.then_some(())?;
+            }
+            Some(Place { slots: self.slots.clone(), _of_connection: connection })
+        })
+    }
+
     pub fn new(slots: usize) -> WorkLimit {
         let connection_slots = slots.saturating_sub(1).max(1);
         let slots = Gate::new(Limits { window: slots as u64 * SLOT.cost, reserve: 0, queue_bytes: u64::MAX });

@@ -452,6 +452,14 @@ fn receive_then(
             Err(status) => Box::pin(ready(not_received(&call, status))),
         };
     }
+    receive_later(call, messages, Box::new(begin))
+}
+
+fn receive_later(
+    call: Call,
+    mut messages: Messages,
+    begin: Box<dyn FnOnce(Call, Bytes) -> StreamResponseFuture + Send>,
+) -> StreamResponseFuture {
     Box::pin(async move {
         let received = messages.one(call.meter.memory()).await;
         // Free the request body before a handler that may take long.
