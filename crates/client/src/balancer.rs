@@ -2,7 +2,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures_util::future::select_all;
+use futures_util::future::{BoxFuture, select_all};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -193,25 +193,31 @@ impl Balancer {
     /// # Errors
     /// [`Error::Tls`] if every endpoint has a fault.
     pub async fn connection(&self) -> Result<Connection, Error> {
-        if let Some(connection) = self.current() {
-            return Ok(connection);
+        match self.current() {
+            Some(connection) => Ok(connection),
+            None => self.connect().await,
         }
-        let _guard = self.dialing.lock().await;
-        if let Some(connection) = self.current() {
-            return Ok(connection);
-        }
-        let order = self.state.lock().dial_order();
-        let failed = &watch::Sender::new(0);
-        // The endpoints are dialled in order, but one that hangs does not hold up the others.
-        let attempts = order.into_iter().enumerate().map(|(position, endpoint)| {
-            Box::pin(async move {
-                let delay = HEAD_START.saturating_mul(u32::try_from(position).unwrap_or(u32::MAX));
-                let _ = timeout(delay, failed.subscribe().wait_for(|failed| *failed >= position)).await;
-                let on_failure = || failed.send_modify(|failed| *failed = (*failed).max(position + 1));
-                self.dial_until_connected(endpoint, on_failure).await
-            })
-        });
-        select_all(attempts.collect::<Vec<_>>()).await.0
+    }
+
+    fn connect(&self) -> BoxFuture<'_, Result<Connection, Error>> {
+        Box::pin(async move {
+            let _guard = self.dialing.lock().await;
+            if let Some(connection) = self.current() {
+                return Ok(connection);
+            }
+            let order = self.state.lock().dial_order();
+            let failed = &watch::Sender::new(0);
+            // The endpoints are dialled in order, but one that hangs does not hold up the others.
+            let attempts = order.into_iter().enumerate().map(|(position, endpoint)| {
+                Box::pin(async move {
+                    let delay = HEAD_START.saturating_mul(u32::try_from(position).unwrap_or(u32::MAX));
+                    let _ = timeout(delay, failed.subscribe().wait_for(|failed| *failed >= position)).await;
+                    let on_failure = || failed.send_modify(|failed| *failed = (*failed).max(position + 1));
+                    self.dial_until_connected(endpoint, on_failure).await
+                })
+            });
+            select_all(attempts.collect::<Vec<_>>()).await.0
+        })
     }
 
     async fn dial_until_connected(

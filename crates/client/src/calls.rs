@@ -2,6 +2,7 @@
 use proto::etcdserverpb::*;
 use proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 
+use crate::codec::{decode, encode};
 use crate::retry::RetryPolicy::{NonRepeatable, Repeatable};
 use crate::{Client, Error};
 
@@ -14,7 +15,8 @@ macro_rules! calls {
                 /// # Errors
                 /// The server's error, [`Error::Deadline`], or [`Error::Tls`] if no endpoint can be connected to.
                 pub async fn $name(&self, request: $request) -> Result<$response, Error> {
-                    self.unary(concat!("/", $method), $policy, request).await
+                    let response = self.unary(concat!("/", $method), $policy, encode(&request)).await?;
+                    Ok(decode(response)?)
                 }
             )*
         }

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime};
 
+use futures_util::future::BoxFuture;
 use http::Uri;
 use hyper_util::rt::TokioIo;
 use tls::{ClientFiles, Connector, Protocols};
@@ -102,23 +103,27 @@ impl Dialer {
     }
 
     /// Connects, and performs the TLS handshake if the endpoint uses TLS.
-    pub async fn open(&self) -> Result<(CheckedSocket, watch::Receiver<ProtocolCheck>), DialError> {
-        let socket = self
-            .socket()
-            .await
-            .map_err(|text| DialError::Temporary(format!("transport: Error while dialing: {text}")))?;
-        let socket = if self.uses_tls { self.handshake(socket).await? } else { socket };
-        Ok(CheckedSocket::new(socket))
+    pub fn open(&self) -> BoxFuture<'_, Result<(CheckedSocket, watch::Receiver<ProtocolCheck>), DialError>> {
+        Box::pin(async move {
+            let socket = self
+                .socket()
+                .await
+                .map_err(|text| DialError::Temporary(format!("transport: Error while dialing: {text}")))?;
+            let socket = if self.uses_tls { self.handshake(socket).await? } else { socket };
+            Ok(CheckedSocket::new(socket))
+        })
     }
 
     /// See [`crate::Client::certificate_expiry`].
-    pub async fn certificate_expiry(&self) -> Option<SystemTime> {
-        if !self.uses_tls {
-            return None;
-        }
-        let handshake =
-            self.settings.connector().ok()?.connect(self.socket().await.ok()?, self.endpoint.host());
-        tls::server_expiry(timeout(self.timeout, handshake).await.ok()?.ok()?)
+    pub fn certificate_expiry(&self) -> BoxFuture<'_, Option<SystemTime>> {
+        Box::pin(async move {
+            if !self.uses_tls {
+                return None;
+            }
+            let handshake =
+                self.settings.connector().ok()?.connect(self.socket().await.ok()?, self.endpoint.host());
+            tls::server_expiry(timeout(self.timeout, handshake).await.ok()?.ok()?)
+        })
     }
 
     async fn socket(&self) -> Result<Box<dyn Socket>, String> {

@@ -3,6 +3,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http::header::HOST;
 use http_body_util::Empty;
 use tonic::Status;
@@ -19,7 +20,16 @@ impl Client {
     /// # Errors
     /// The connection failed, or there was no response. The request is not retried.
     pub async fn http_get(&self, path: &str) -> Result<http::Response<String>, Error> {
-        let fetching = async {
+        match self.timeout {
+            Some(limit) => {
+                tokio::time::timeout(limit, self.fetch(path)).await.unwrap_or(Err(Error::Deadline))
+            }
+            None => self.fetch(path).await,
+        }
+    }
+
+    fn fetch<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<http::Response<String>, Error>> {
+        Box::pin(async move {
             // Go etcd only accepts HTTP/1 for this, so the connection for gRPC cannot be used.
             let settings = Arc::new(self.tls.with_alpn("http/1.1"));
             let socket = Balancer::new(&self.options, &settings).open_first().await?;
@@ -32,10 +42,6 @@ impl Client {
             let body = http1::collect(body, BODY_BYTES_MAX, Duration::MAX, drop).await;
             let body = body.map_err(|error| failed(&error))?;
             Ok(http::Response::from_parts(head, String::from_utf8_lossy(&body).into_owned()))
-        };
-        match self.timeout {
-            Some(limit) => tokio::time::timeout(limit, fetching).await.unwrap_or(Err(Error::Deadline)),
-            None => fetching.await,
-        }
+        })
     }
 }

@@ -1,11 +1,14 @@
 //! Keeps leases alive.
 use std::time::Duration;
 
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tonic::Code;
 
+use crate::codec::encode;
 use crate::{Client, Error, Incoming};
 
 const METHOD: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
@@ -23,7 +26,7 @@ const TTL_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);
 pub struct KeepAlive {
     client: Client,
     id: i64,
-    stream: Option<(mpsc::Sender<LeaseKeepAliveRequest>, Incoming<LeaseKeepAliveResponse>)>,
+    stream: Option<(mpsc::Sender<Bytes>, Incoming<LeaseKeepAliveResponse>)>,
     /// Time of the next renewal.
     due: Instant,
     /// Time at which the lease expires unless it is renewed.
@@ -36,7 +39,8 @@ impl Client {
     /// # Errors
     /// The server's error, or the client's timeout.
     pub async fn lease_keep_alive_once(&self, id: i64) -> Result<LeaseKeepAliveResponse, Error> {
-        let mut responses = self.request_stream(LeaseKeepAliveRequest { id }, METHOD).await?;
+        let request = encode(&LeaseKeepAliveRequest { id });
+        let mut responses = Incoming::new(self.request_stream(request, METHOD).await?);
         let ended = || tonic::Status::unavailable("the stream ended before the lease was renewed; try again");
         Ok(responses.next().await?.ok_or_else(ended)?)
     }
@@ -88,37 +92,42 @@ impl KeepAlive {
     }
 
     /// Sends a renewal when it is due. Returns `None` if the stream has ended.
-    async fn renew(&mut self) -> Result<Option<LeaseKeepAliveResponse>, Error> {
-        tokio::time::sleep_until(self.due).await;
-        if self.stream.is_none() {
-            // The wait for a connection must not be subtracted from the new time to live.
-            self.client.balancer.connection().await?;
-        }
-        let sent_at = Instant::now();
-        let renewed = self.send().await;
-        match &renewed {
-            Ok(Some(response)) => {
-                let ttl = Duration::from_secs(response.ttl.unsigned_abs()).min(TTL_MAX);
-                self.expiry = sent_at + ttl;
-                self.due = sent_at + (ttl / 3).max(PAUSE_MIN);
+    fn renew(&mut self) -> BoxFuture<'_, Result<Option<LeaseKeepAliveResponse>, Error>> {
+        Box::pin(async move {
+            tokio::time::sleep_until(self.due).await;
+            if self.stream.is_none() {
+                // The wait for a connection must not be subtracted from the new time to live.
+                self.client.balancer.connection().await?;
             }
-            Ok(None) => {}
-            Err(error) => {
-                self.client.renew_credentials(&error.to_string()).await?;
+            let sent_at = Instant::now();
+            let renewed = self.send().await;
+            match &renewed {
+                Ok(Some(response)) => {
+                    let ttl = Duration::from_secs(response.ttl.unsigned_abs()).min(TTL_MAX);
+                    self.expiry = sent_at + ttl;
+                    self.due = sent_at + (ttl / 3).max(PAUSE_MIN);
+                }
+                Ok(None) => {}
+                Err(error) => {
+                    self.client.renew_credentials(&error.to_string()).await?;
+                }
             }
-        }
-        renewed
+            renewed
+        })
     }
 
     async fn send(&mut self) -> Result<Option<LeaseKeepAliveResponse>, Error> {
-        let request = LeaseKeepAliveRequest { id: self.id };
+        let request = encode(&LeaseKeepAliveRequest { id: self.id });
         let (_, incoming) = match &mut self.stream {
             Some(stream) => {
                 // If the stream is closed, reading from it returns the error.
                 let _ = stream.0.send(request).await;
                 stream
             }
-            closed => closed.insert(self.client.open_bidirectional(request, METHOD).await?),
+            closed => {
+                let (requests, responses) = self.client.open_bidirectional(request, METHOD).await?;
+                closed.insert((requests, Incoming::new(responses)))
+            }
         };
         incoming.next().await
     }

@@ -3,6 +3,7 @@
 #![doc = include_str!("../README.md")]
 mod balancer;
 mod calls;
+mod codec;
 mod dial;
 mod endpoint;
 mod error;

@@ -1,4 +1,5 @@
 //! Balsa's report of its load: a field of the request and the response of Status that Go etcd ignores.
+use crate::codec::{decode, encode};
 use crate::retry::RetryPolicy::Repeatable;
 use crate::{Client, Error};
 
@@ -21,8 +22,8 @@ impl Client {
     /// # Errors
     /// As for [`Client::status`]. With authentication, the user needs the role `root`.
     pub async fn load_report(&self) -> Result<Option<String>, Error> {
-        let request = Request { wants_load: true };
-        let response: Response = self.unary("/etcdserverpb.Maintenance/Status", Repeatable, request).await?;
-        Ok(response.load)
+        let request = encode(&Request { wants_load: true });
+        let response = self.unary("/etcdserverpb.Maintenance/Status", Repeatable, request).await?;
+        Ok(decode::<Response>(response)?.load)
     }
 }

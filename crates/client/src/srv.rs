@@ -1,18 +1,12 @@
 //! Discovery of members by DNS SRV records.
 
-use hickory_resolver::TokioResolver;
-use hickory_resolver::net::NetError;
-use hickory_resolver::proto::rr::Name;
-use hickory_resolver::proto::rr::rdata::SRV;
+#[cfg(feature = "hickory")]
+mod hickory;
+
 use tls::net::Resolver;
 
-/// Returns a resolver with the system's configuration.
-///
-/// # Errors
-/// The configuration cannot be used.
-pub fn resolver() -> Result<TokioResolver, String> {
-    Resolver::of_system().into_hickory().map_err(|error| format!("cannot use /etc/resolv.conf: {error}"))
-}
+#[cfg(feature = "hickory")]
+pub use self::hickory::{lookup_error, records, resolver};
 
 /// Returns the client endpoints of the cluster in `domain`, those with TLS first. `name` distinguishes several clusters
 /// in one domain, and may be empty.
@@ -47,25 +41,6 @@ pub fn service_name(service: &str, name: &str) -> String {
     if name.is_empty() { service.to_owned() } else { format!("{service}-{name}") }
 }
 
-/// Returns the SRV records of a name, ordered by priority, host and port.
-///
-/// # Errors
-/// The lookup failed, or there are no records.
-pub async fn records(resolver: &TokioResolver, name: &str) -> Result<Vec<SRV>, String> {
-    let response = async { resolver.srv_lookup(Name::from_str_relaxed(name)?).await }.await;
-    let response = response.map_err(|error| lookup_error(name, &error))?;
-    tls::net::srv_records(name, response.answers().iter().map(|record| &record.data))
-}
-
-/// Formats an error of the resolver in the same way as Go.
-#[must_use]
-pub fn lookup_error(name: &str, error: &NetError) -> String {
-    match error.is_no_records_found() {
-        true => format!("lookup {name}: no such host"),
-        false => format!("lookup {name}: {error}"),
-    }
-}
-
 #[cfg(test)]
 #[allow(dead_code, reason = "shared with the tests of the server")]
 #[path = "../../server/tests/harness/name_server.rs"]
@@ -83,8 +58,6 @@ mod tests {
         let server = NameServer::start(([127, 0, 0, 1], 0).into(), vec![record]).unwrap();
         let found = lookup_endpoints(&name_server::resolver(&server), "my_net.test", "").await;
         assert_eq!(found.unwrap(), ["http://etcd_1.my_net.test:2379"]);
-        let exported = name_server::resolver(&server).into_hickory().unwrap();
-        assert_eq!(records(&exported, "_etcd-client._tcp.my_net.test").await.unwrap().len(), 1);
     }
 
     #[tokio::test]

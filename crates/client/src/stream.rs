@@ -1,19 +1,21 @@
 //! Opens streams: snapshots and streamed ranges here, watches and keep-alives in their own modules.
 use std::pin::pin;
 
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::stream::BoxStream;
 use http::uri::PathAndQuery;
 use prost::Message;
 use proto::etcdserverpb::{
     RangeRequest, RangeResponse, RangeStreamResponse, SnapshotRequest, SnapshotResponse,
 };
 use tokio::sync::mpsc;
-use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::{Request, Status, Streaming};
-use tonic_prost::ProstCodec;
 
 use crate::balancer::Connection;
+use crate::codec::{Encoded, decode, encode};
 use crate::retry::RetryPolicy;
 use crate::{Client, Error};
 
@@ -22,22 +24,43 @@ pub(crate) const REQUESTS_MAX: usize = 16;
 
 /// A stream of responses.
 pub struct Incoming<R> {
-    /// A response that was received in advance. Within a closure, it leaves the stream `Send`, `Sync` and `Unpin` for
-    /// every `R`.
-    first: Option<Box<dyn FnOnce() -> R + Send + Sync>>,
-    rest: Streaming<R>,
+    responses: Responses,
+    decode: fn(Bytes) -> Result<R, Status>,
+}
+
+/// A stream of encoded responses.
+pub(crate) struct Responses {
+    /// A response that was received in advance.
+    first: Option<Bytes>,
+    rest: Streaming<Bytes>,
 }
 
 impl<R> Incoming<R> {
+    pub(crate) fn new(responses: Responses) -> Incoming<R>
+    where
+        R: Message + Default,
+    {
+        Incoming { responses, decode }
+    }
+
     /// Returns the next response, or `None` at the end of the stream.
     ///
     /// # Errors
     /// The stream ended with an error.
     pub async fn next(&mut self) -> Result<Option<R>, Error> {
-        match self.first.take() {
-            Some(first) => Ok(Some(first())),
-            None => Ok(self.rest.message().await?),
-        }
+        let response = self.responses.next().await?;
+        Ok(response.map(self.decode).transpose()?)
+    }
+}
+
+impl Responses {
+    fn next(&mut self) -> BoxFuture<'_, Result<Option<Bytes>, Status>> {
+        Box::pin(async {
+            match self.first.take() {
+                Some(first) => Ok(Some(first)),
+                None => self.rest.message().await,
+            }
+        })
     }
 }
 
@@ -48,7 +71,8 @@ impl Client {
     /// # Errors
     /// The server's error, or the client's timeout.
     pub async fn snapshot(&self) -> Result<Incoming<SnapshotResponse>, Error> {
-        self.request_stream(SnapshotRequest {}, "/etcdserverpb.Maintenance/Snapshot").await
+        let request = encode(&SnapshotRequest {});
+        Ok(Incoming::new(self.request_stream(request, "/etcdserverpb.Maintenance/Snapshot").await?))
     }
 
     /// Reads keys like [`Client::range`], but with the RPC `RangeStream`, and merges the responses.
@@ -57,14 +81,16 @@ impl Client {
     /// The server's error, or the client's timeout.
     pub async fn range_stream(&self, request: RangeRequest) -> Result<RangeResponse, Error> {
         const METHOD: &str = "/etcdserverpb.KV/RangeStream";
+        let request = encode(&request);
         let gather = |connection| {
-            let request = self.with_metadata(tokio_stream::once(request.clone()));
+            let request = self.single(request.clone());
             async move {
-                let mut parts: Streaming<RangeStreamResponse> =
-                    self.open(connection, request, METHOD).await?;
+                let mut parts = self.open(connection, request, METHOD).await?;
                 let mut whole = RangeResponse::default();
                 while let Some(part) = parts.message().await? {
-                    let Some(mut part) = part.range_response else { continue };
+                    let Some(mut part) = decode::<RangeStreamResponse>(part)?.range_response else {
+                        continue;
+                    };
                     whole.kvs.append(&mut part.kvs);
                     whole = RangeResponse { kvs: whole.kvs, ..part };
                 }
@@ -75,63 +101,57 @@ impl Client {
     }
 
     /// Opens a stream with a single request. The retries and the client's timeout end with the first response.
-    pub(crate) async fn request_stream<Q, R>(
+    pub(crate) fn request_stream(
         &self,
-        request: Q,
+        request: Bytes,
         method: &'static str,
-    ) -> Result<Incoming<R>, Error>
-    where
-        Q: Message + Clone + 'static,
-        R: Message + Default + 'static,
-    {
-        let start = |connection| {
-            let request = self.with_metadata(tokio_stream::once(request.clone()));
+    ) -> BoxFuture<'_, Result<Responses, Error>> {
+        let start = move |connection| {
+            let request = self.single(request.clone());
             async move {
                 let mut rest = self.open(connection, request, method).await?;
-                let first: Option<R> = rest.message().await?;
-                Ok(Incoming { first: first.map(|first| Box::new(move || first) as _), rest })
+                Ok(Responses { first: rest.message().await?, rest })
             }
         };
-        self.call(method, RetryPolicy::Stream, start).await
+        Box::pin(self.call(method, RetryPolicy::Stream, start))
     }
 
     /// Opens a stream with its first request, and returns the queue for further requests. Makes one attempt. After a
     /// failure of the member, the next attempt uses another endpoint.
-    pub(crate) async fn open_bidirectional<Q, R>(
+    pub(crate) fn open_bidirectional(
         &self,
-        first: Q,
+        first: Bytes,
         method: &'static str,
-    ) -> Result<(mpsc::Sender<Q>, Incoming<R>), Error>
-    where
-        Q: Message + 'static,
-        R: Message + Default + 'static,
-    {
-        let connection = self.balancer.connection().await?;
-        let (sender, receiver) = mpsc::channel(REQUESTS_MAX);
-        // Servers may send their headers only after the first request. The channel is new, so it has capacity.
-        let _ = sender.try_send(first);
-        let mut request = self.with_metadata(ReceiverStream::new(receiver));
-        // A member without a leader then refuses the stream.
-        request.metadata_mut().insert("hasleader", AsciiMetadataValue::from_static("true"));
-        let opened = self.open(connection.clone(), request, method).await;
-        let rest = opened.inspect_err(|status| self.switch_endpoint_after(status, &connection))?;
-        Ok((sender, Incoming { first: None, rest }))
+    ) -> BoxFuture<'_, Result<(mpsc::Sender<Bytes>, Responses), Error>> {
+        Box::pin(async move {
+            let connection = self.balancer.connection().await?;
+            let (sender, receiver) = mpsc::channel(REQUESTS_MAX);
+            // Servers may send their headers only after the first request. The channel is new, so it has capacity.
+            let _ = sender.try_send(first);
+            let mut request = self.with_metadata(Box::pin(ReceiverStream::new(receiver)) as BoxStream<_>);
+            // A member without a leader then refuses the stream.
+            request.metadata_mut().insert("hasleader", AsciiMetadataValue::from_static("true"));
+            let opened = self.open(connection.clone(), request, method).await;
+            let rest = opened.inspect_err(|status| self.switch_endpoint_after(status, &connection))?;
+            Ok((sender, Responses { first: None, rest }))
+        })
     }
 
-    async fn open<Q, R>(
+    fn single(&self, request: Bytes) -> Request<BoxStream<'static, Bytes>> {
+        self.with_metadata(Box::pin(tokio_stream::once(request)) as BoxStream<_>)
+    }
+
+    fn open(
         &self,
         connection: Connection,
-        mut request: Request<impl Stream<Item = Q> + Send + 'static>,
+        mut request: Request<BoxStream<'static, Bytes>>,
         method: &'static str,
-    ) -> Result<Streaming<R>, Status>
-    where
-        Q: Message + 'static,
-        R: Message + Default + 'static,
-    {
-        crate::unary::announce_alternative(&mut request, &connection);
-        let mut grpc = self.grpc(&connection).await?;
-        let codec = ProstCodec::<Q, R>::default();
-        let response = pin!(grpc.streaming(request, PathAndQuery::from_static(method), codec));
-        Ok(connection.unless_closed(response).await?.into_inner())
+    ) -> BoxFuture<'_, Result<Streaming<Bytes>, Status>> {
+        Box::pin(async move {
+            crate::unary::announce_alternative(&mut request, &connection);
+            let mut grpc = self.grpc(&connection).await?;
+            let response = pin!(grpc.streaming(request, PathAndQuery::from_static(method), Encoded));
+            Ok(connection.unless_closed(response).await?.into_inner())
+        })
     }
 }

@@ -1,13 +1,14 @@
 //! Unary calls, and the metadata of all calls.
 use std::pin::pin;
 
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http::uri::PathAndQuery;
-use prost::Message;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::{Request, Status};
-use tonic_prost::ProstCodec;
 
 use crate::balancer::{Connection, HAS_ALTERNATIVE};
+use crate::codec::Encoded;
 use crate::retry::RetryPolicy;
 use crate::{Client, Error};
 
@@ -23,39 +24,37 @@ pub(crate) fn announce_alternative<Q>(request: &mut Request<Q>, connection: &Con
 
 impl Client {
     /// Sends a request, with retries according to `policy`, within the client's timeout.
-    pub(crate) async fn unary<Q, R>(
+    pub(crate) fn unary(
         &self,
         method: &'static str,
         policy: RetryPolicy,
-        request: Q,
-    ) -> Result<R, Error>
-    where
-        Q: Message + Clone + 'static,
-        R: Message + Default + 'static,
-    {
-        let (size, max) = (request.encoded_len(), self.options.max_send_bytes);
-        if size > max {
-            let text = format!("trying to send message larger than max ({size} vs. {max})");
-            let status = Status::resource_exhausted(text);
-            self.report_failed_attempt(method, 0, None, &status);
-            return Err(status.into());
-        }
-        self.call(method, policy, |connection| self.send(connection, method, request.clone())).await
+        request: Bytes,
+    ) -> BoxFuture<'_, Result<Bytes, Error>> {
+        Box::pin(async move {
+            let (size, max) = (request.len(), self.options.max_send_bytes);
+            if size > max {
+                let text = format!("trying to send message larger than max ({size} vs. {max})");
+                let status = Status::resource_exhausted(text);
+                self.report_failed_attempt(method, 0, None, &status);
+                return Err(status.into());
+            }
+            self.call(method, policy, |connection| self.send(connection, method, request.clone())).await
+        })
     }
 
-    async fn send<Q, R>(&self, connection: Connection, method: &'static str, request: Q) -> Result<R, Status>
-    where
-        Q: Message + 'static,
-        R: Message + Default + 'static,
-    {
+    async fn send(
+        &self,
+        connection: Connection,
+        method: &'static str,
+        request: Bytes,
+    ) -> Result<Bytes, Status> {
         let mut request = self.with_metadata(request);
         if let Some(limit) = self.timeout {
             request.set_timeout(limit);
         }
         announce_alternative(&mut request, &connection);
         let mut grpc = self.grpc(&connection).await?;
-        let codec = ProstCodec::<Q, R>::default();
-        let response = pin!(grpc.unary(request, PathAndQuery::from_static(method), codec));
+        let response = pin!(grpc.unary(request, PathAndQuery::from_static(method), Encoded));
         Ok(connection.unless_closed(response).await?.into_inner())
     }
 

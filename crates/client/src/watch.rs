@@ -1,14 +1,18 @@
 //! Watches that continue on a new stream, after the last received revision, when their stream breaks.
 use std::time::Duration;
 
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse};
 use tokio::sync::mpsc;
 use tonic::Code;
 
+use crate::codec::encode;
 use crate::stream::REQUESTS_MAX;
 use crate::{Client, Error, Incoming};
 
+const METHOD: &str = "/etcdserverpb.Watch/Watch";
 const PAUSE_BEFORE_REOPENING: Duration = Duration::from_millis(100);
 /// A watch fails if the server rejects this many new tokens in a row.
 const RENEWALS_MAX: usize = 100;
@@ -17,7 +21,7 @@ const RENEWALS_MAX: usize = 100;
 pub struct Watcher {
     client: Client,
     create: WatchCreateRequest,
-    stream: Option<(mpsc::Sender<WatchRequest>, Incoming<WatchResponse>)>,
+    stream: Option<(mpsc::Sender<Bytes>, Incoming<WatchResponse>)>,
     is_done: bool,
     /// How often the credentials were renewed since the last response.
     renewals: usize,
@@ -128,29 +132,32 @@ impl Watcher {
         }
     }
 
-    async fn receive(&mut self) -> Result<Received, Error> {
-        if self.stream.is_none() {
-            match self.open().await {
-                Ok(stream) => self.stream = Some(stream),
-                Err(error) => return Ok(Received::Response(Err(error))),
+    fn receive(&mut self) -> BoxFuture<'_, Result<Received, Error>> {
+        Box::pin(async move {
+            if self.stream.is_none() {
+                match self.open().await {
+                    Ok(stream) => self.stream = Some(stream),
+                    Err(error) => return Ok(Received::Response(Err(error))),
+                }
             }
-        }
-        let Some((_, incoming)) = self.stream.as_mut() else { return Ok(Received::Response(Ok(None))) };
-        tokio::select! {
-            message = incoming.next() => Ok(Received::Response(message)),
-            Some(()) = self.progress_requests.recv() => Ok(Received::ProgressRequested),
-        }
+            let Some((_, incoming)) = self.stream.as_mut() else { return Ok(Received::Response(Ok(None))) };
+            tokio::select! {
+                message = incoming.next() => Ok(Received::Response(message)),
+                Some(()) = self.progress_requests.recv() => Ok(Received::ProgressRequested),
+            }
+        })
     }
 
-    async fn open(&self) -> Result<(mpsc::Sender<WatchRequest>, Incoming<WatchResponse>), Error> {
+    async fn open(&self) -> Result<(mpsc::Sender<Bytes>, Incoming<WatchResponse>), Error> {
         let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(self.create.clone())) };
-        self.client.open_bidirectional(create, "/etcdserverpb.Watch/Watch").await
+        let (requests, responses) = self.client.open_bidirectional(encode(&create), METHOD).await?;
+        Ok((requests, Incoming::new(responses)))
     }
 
     async fn send(&mut self, request: RequestUnion) {
         if let Some((sender, _)) = &self.stream {
             // If the stream is closed, reading from it returns the error.
-            let _ = sender.send(WatchRequest { request_union: Some(request) }).await;
+            let _ = sender.send(encode(&WatchRequest { request_union: Some(request) })).await;
         }
     }
 

@@ -1,8 +1,9 @@
 //! Global flags, their `ETCDCTL_` environment variables, and the resulting client options.
 use std::sync::Arc;
 
-use cli::{Format, prompt};
+use cli::Format;
 use client::{ConnectionCallback, Options};
+use terminal::prompt;
 use tls::ClientFiles;
 
 use crate::failure::{Failure, code};

@@ -12,9 +12,10 @@ mod cmd;
 use std::os::unix::ffi::OsStringExt;
 
 use bytes::Bytes;
+use cli::Parsed;
 use cli::failure::{Failure, code};
-use cli::{Parsed, progress};
 use offline::{Command, file, log, print};
+use terminal::progress;
 
 fn main() {
     cli::init();

@@ -6,8 +6,8 @@
 //! reads no clock, uses no other source of randomness and iterates no map with a random order. A message that depends
 //! on a write is returned with that write ([`Persist::send`]), and the caller sends it once the write is synced.
 //!
-//! Tests: `testdata/*.txt` (scripts), `tests/cluster` (random clusters with faults), `tests/differential` (comparison
-//! with raft-rs).
+//! Tests: `testdata/*.txt` (scripts), `tests/cluster` (random clusters with faults), `search/tests/differential`
+//! (comparison with raft-rs).
 
 mod confchange;
 mod config;

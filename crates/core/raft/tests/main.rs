@@ -1,7 +1,6 @@
-//! Raft by its rules, by scripts, in random clusters and beside raft-rs.
+//! Raft by its rules, by scripts and in random clusters.
 
 mod cluster;
-mod differential;
 mod restart;
 mod rules;
 mod scripts;

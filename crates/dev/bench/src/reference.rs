@@ -4,11 +4,11 @@ use std::process::Command;
 
 use crate::Result;
 
-/// Returns the release build in the directory of this program.
+/// Returns the server in the directory of this program.
 pub fn balsa() -> Result<PathBuf> {
     let path = std::env::current_exe()?.with_file_name("etcd");
     if !path.exists() {
-        return Err(format!("{} is not built: cargo build --release", path.display()).into());
+        return Err(format!("{} is not built: cargo xtask bench builds it", path.display()).into());
     }
     Ok(path)
 }

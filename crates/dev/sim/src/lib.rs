@@ -43,7 +43,7 @@
 //! | two clusters with the same ids | the checkers know one log | `server/tests/cluster/repair.rs` |
 //! | users and tokens | they belong to client connections | `store/tests`, `server/tests` |
 //! | the threads and tasks of `member` that pass jobs and results between the stages, and their timers | they use threads, clocks and sockets; [`process`] passes the same values | `server/tests/cluster`, `server/tests/member` |
-//! | data races within a step | steps are atomic here | `loom` for the mailbox and the queues of watch events, in `engine/tests/model`; tests with threads for other locks and atomics |
+//! | data races within a step | steps are atomic here | `loom` for the mailbox and the queues of watch events, in `search/tests/threads`; tests with threads for other locks and atomics |
 //!
 //! # Structure
 //! [`Cluster`] simulates members, network and clients. [`Simulation`] simulates a single member with more crashes. Both

@@ -28,6 +28,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("golang", &[]),
     ("kubestore", &[]),
     ("cli", &["golang"]),
+    ("terminal", &["cli", "golang"]),
     ("initial", &["golang", "store", "wal", "raft"]),
     ("membership", &["disk", "golang", "initial", "store", "wal"]),
     ("restore", &["replica", "golang", "initial", "store", "mvcc", "backend", "wal", "disk", "raft"]),
@@ -154,11 +155,18 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
             "kubernetes",
             "offline",
             "revert",
+            "terminal",
             "tls",
             "proto",
         ],
     ),
-    ("offline", &["cli", "golang", "initial", "restore", "tls", "store", "mvcc", "backend", "disk", "proto"]),
+    (
+        "offline",
+        &[
+            "cli", "terminal", "golang", "initial", "restore", "tls", "store", "mvcc", "backend", "disk",
+            "proto",
+        ],
+    ),
     (
         "etcdutl",
         &[
@@ -166,6 +174,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
             "tls",
             "offline",
             "cli",
+            "terminal",
             "golang",
             "kubernetes",
             "restore",
@@ -206,13 +215,21 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "bench",
         &[
-            "cli", "client", "cluster", "golang", "http2", "tls", "node", "store", "mvcc", "backend", "wal",
-            "disk", "raft", "proto",
+            "cli", "terminal", "client", "cluster", "golang", "http2", "tls", "node", "store", "mvcc",
+            "backend", "wal", "disk", "raft", "proto",
         ],
     ),
     ("cluster", &[]),
     ("torture", &["backend", "cli", "client", "cluster", "history", "proto", "tls"]),
     ("xtask", &["cluster"]),
+];
+
+/// Large dependencies that the server can get by accident, each with the remedy.
+const NOT_IN_SERVER: &[(&str, &str)] = &[
+    ("icu_provider", "run `cargo update idna_adapter --precise 1.1.0`"),
+    ("hickory-resolver", "use `hickory-proto`, and `client` without its default features"),
+    ("clap", "keep it in the crate `terminal`"),
+    ("indicatif", "keep it in the crate `terminal`"),
 ];
 
 /// Modules of the crates in `crates/member`, in layers. A module may only use modules of its own layer and of those
@@ -312,7 +329,7 @@ const FILES: &[&str] = &[
 
 /// Crates that may end the process or change how it reacts to signals and panics. The others run within other programs.
 const PROGRAMS: &[&str] =
-    &["server", "cli", "etcdctl", "etcdutl", "offline", "bench", "cluster", "sim", "xtask"];
+    &["server", "cli", "terminal", "etcdctl", "etcdutl", "offline", "bench", "cluster", "sim", "xtask"];
 
 /// Crates that the simulator runs in one thread.
 const SINGLE_THREADED: &[&str] = &["raft", "link", "node", "replica", "backup"];
@@ -355,6 +372,7 @@ pub fn run() -> Result<(), Box<dyn std::error::Error>> {
     let mut found = Vec::new();
     dependencies(&metadata, &mut found);
     licences(&metadata, &mut found);
+    server_dependencies(&root, &mut found)?;
     features::check(&root, &mut found)?;
     test_programs::check(&metadata, &mut found)?;
     let mut files = Vec::new();
@@ -411,6 +429,17 @@ fn dependencies(metadata: &serde_json::Value, found: &mut Vec<String>) {
             }
         }
     }
+}
+
+/// Checks that the server compiles none of [`NOT_IN_SERVER`].
+fn server_dependencies(root: &Path, found: &mut Vec<String>) -> Result<(), Box<dyn std::error::Error>> {
+    let tree = cargo(root, &["tree", "--package=balsa-server", "--edges=no-dev", "--prefix=none"])?;
+    for (name, remedy) in NOT_IN_SERVER {
+        if tree.lines().any(|line| line.split(' ').next() == Some(name)) {
+            found.push(format!("the server compiles {name}, but does not run it; {remedy}"));
+        }
+    }
+    Ok(())
 }
 
 /// Checks the dependencies between the modules of a crate of the member: they must follow the order of the layers, and

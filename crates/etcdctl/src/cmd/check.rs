@@ -161,7 +161,7 @@ async fn write(session: &Session, load: Load, prefix: &Bytes) -> Report {
         clients.spawn(run_client(session.client.clone(), load, number, prefix.clone(), start));
     }
     let mut report = Report::default();
-    let progress = cli::progress::steps("writing", DURATION.as_secs());
+    let progress = terminal::progress::steps("writing", DURATION.as_secs());
     let mut second = tokio::time::interval_at((start + SECOND).into(), SECOND);
     loop {
         tokio::select! {

@@ -1,5 +1,5 @@
 //! `etcdctl completion`
-use cli::completion;
+use terminal::completion;
 
 use crate::command::{Command, DEFAULTS};
 use crate::help;

@@ -56,7 +56,7 @@ async fn serve(Call { mut flags, args, .. }: Call) -> Result<(), Failure> {
     let server = listen(&flags).await?;
     let backup = past::backup(&flags, &["since"])?;
     if let Some(backup) = &backup {
-        let _progress = cli::progress::spinner("listing the backup");
+        let _progress = terminal::progress::spinner("listing the backup");
         backup.check().await?;
     }
     let source = match flags.changed("snapshot") {
@@ -132,7 +132,7 @@ async fn open_snapshot(flags: &Flags) -> Result<Snapshot, Failure> {
     if let Some(name) = ["endpoints", "metrics-url", "user"].into_iter().find(|name| flags.changed(name)) {
         eprintln!("--{name} has no effect with --snapshot.");
     }
-    let _progress = cli::progress::spinner("reading the snapshot");
+    let _progress = terminal::progress::spinner("reading the snapshot");
     Snapshot::open(Path::new(flags.text("snapshot")))
         .await
         .map_err(|error| Failure::new(code::GENERAL, error))

@@ -49,7 +49,7 @@ async fn run(mut call: Call) -> Result<(), Failure> {
     let Session { client, style, .. } = call.bulk_session().await?;
     let flags = &call.flags;
 
-    let bar = cli::progress::steps("comparing", dump.key_count() as u64);
+    let bar = terminal::progress::steps("comparing", dump.key_count() as u64);
     let mut plan =
         Plan::import(&client, dump, past::registry(flags), flags.is_on("overwrite"), || bar.add(1))
             .await
@@ -101,7 +101,7 @@ fn read(Call { flags, args, .. }: &Call) -> Result<Dump, Failure> {
         Failure::args(format!("cannot read {name}: {}; give a readable file", golang::io_error(&error)))
     })?;
 
-    let _progress = cli::progress::spinner("checking");
+    let _progress = terminal::progress::spinner("checking");
     Dump::parse(bytes, flags.is_on("allow-empty-values"))
         .map_err(|error| Failure::new(code::BAD_INPUT, format!("cannot import {name}: {error}")))
 }

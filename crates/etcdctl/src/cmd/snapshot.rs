@@ -154,7 +154,7 @@ async fn download(client: &Client, mut output: Output) -> Result<String, String>
         let len = piece.blob.len() as u64;
         progress
             .get_or_insert_with(|| {
-                cli::progress::bytes("downloading", len.saturating_add(piece.remaining_bytes))
+                terminal::progress::bytes("downloading", len.saturating_add(piece.remaining_bytes))
             })
             .add(len);
         size += len;

@@ -1,7 +1,7 @@
 //! `etcdctl user`
-use cli::prompt;
 use proto::authpb::UserAddOptions;
 use proto::etcdserverpb::*;
+use terminal::prompt;
 
 use crate::call::Call;
 use crate::command::{Command, DEFAULTS};

@@ -1,7 +1,7 @@
 //! The format `table`. Only supported for lists of members and endpoints.
 use std::io::Write;
 
-use cli::table::draw;
+use terminal::table::draw;
 
 use super::{Output, PrintError, PrintResult, hash_row, member_row, status_row};
 

@@ -1,6 +1,6 @@
 //! `etcdutl completion`
 
-use cli::completion;
+use terminal::completion;
 
 use crate::Command;
 

@@ -11,7 +11,7 @@ use crate::harness::namespace::Namespace;
 use crate::harness::pki::{TestCa, Usage};
 use crate::harness::server::eventually;
 use crate::harness::{Member, Ports, balsa, etcdctl, free_port, go_etcd, run};
-use hickory_resolver::proto::rr::Record;
+use hickory_proto::rr::Record;
 
 const TOKEN: &str = "6c007a14875d53d9bf0ef5a6fc0257c8";
 /// Log line of a new member before it contacts the discovery service.

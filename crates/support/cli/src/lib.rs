@@ -1,5 +1,5 @@
-//! Command lines of the tools, by the rules of etcd's tools: the tree of commands, flags, help pages, exit codes,
-//! output, progress bars, prompts and tables. Also what all programs inherit: standard streams, signals and limits.
+//! Command lines of the tools, by the rules of etcd's tools: the tree of commands, flags, help pages, exit codes
+//! and output. Also what all programs inherit: standard streams, signals and limits.
 //!
 //! A tool defines its commands as a static tree of [`Command`] and passes its arguments to [`parse`].
 
@@ -8,19 +8,16 @@
 pub mod output;
 
 pub mod command;
-pub mod completion;
+mod completion;
 pub mod failure;
 pub mod file_limit;
 pub mod flag;
 mod format;
 pub mod help;
 mod printable;
-pub mod progress;
-pub mod prompt;
 pub mod seccomp;
 pub mod signals;
 pub mod stdio;
-pub mod table;
 
 pub use command::{Command, Parsed, parse};
 pub use failure::Failure;

@@ -54,7 +54,7 @@ fn exit_on_broken_pipe(error: &io::Error) {
 }
 
 /// Records the result of a write, and reports the first failure.
-pub(crate) fn record(written: io::Result<()>) {
+pub fn record(written: io::Result<()>) {
     if let Err(error) = written
         && !HAS_FAILED.swap(true, Relaxed)
     {

@@ -19,7 +19,8 @@ mod snapshot_hash;
 
 use bytes::Bytes;
 use cli::flag::{Flag, flag};
-use cli::{Failure, Flags, Kind, progress};
+use cli::{Failure, Flags, Kind};
+use terminal::progress;
 
 pub use restore::{Writer, try_lock};
 pub use snapshot_hash::SnapshotHash;

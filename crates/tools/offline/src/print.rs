@@ -49,7 +49,7 @@ pub fn print(format: Format, json: &impl Serialize, columns: &[Column]) -> Resul
         Format::Table => {
             let headings: Vec<&str> = columns.iter().map(|column| column.heading).collect();
             let cells = columns.iter().map(|column| column.cell.clone()).collect();
-            cli::table::draw(&headings, &[cells], &mut out)?;
+            terminal::table::draw(&headings, &[cells], &mut out)?;
         }
         Format::Protobuf => {
             return Err(Failure::new(code::BAD_FEATURE, "protobuf not supported as output format"));

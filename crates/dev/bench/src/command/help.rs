@@ -1,5 +1,6 @@
 //! `benchmark help` and `benchmark completion`.
-use cli::{command, completion, help};
+use cli::{command, help};
+use terminal::completion;
 
 use super::{Command, ROOT, Run};
 

@@ -108,7 +108,7 @@ fn run_nodes(job: &Job<'_>) -> Result<Vec<Section>> {
     });
     run_guarded(job, &prefix, |must_stop| {
         let measured = nodes.fill(&job.targets[0], &Recorders::new(must_stop)).and_then(|()| {
-            let progress = cli::progress::spinner("nodes");
+            let progress = terminal::progress::spinner("nodes");
             let mut recorders =
                 Recorders { lists: Recorder::new("kubernetes-get"), ..Recorders::new(must_stop) };
             let ended = nodes.run(&job.targets, duration, compaction_interval, &mut recorders);
@@ -183,7 +183,7 @@ fn measure(job: &Job<'_>, objects: Objects, must_stop: &AtomicBool) -> Result<Ve
         list_interval: job.flags.duration("list-interval"),
         compaction_interval: job.flags.duration("compact-interval"),
     };
-    let _progress = cli::progress::spinner("kubernetes");
+    let _progress = terminal::progress::spinner("kubernetes");
     let mut workload = Workload::start(&job.targets, objects, &Recorders::new(must_stop))?;
     let mut recorders = Recorders::new(must_stop);
     workload.run(schedule, &mut recorders)?;

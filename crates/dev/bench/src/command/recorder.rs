@@ -2,7 +2,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime};
 
-use cli::progress::{self, Progress};
+use terminal::progress::{self, Progress};
 
 use crate::load::{NextRequest, Operations};
 

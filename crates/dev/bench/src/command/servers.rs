@@ -165,7 +165,7 @@ fn prompt_password() -> Result<String> {
         return Ok(password.clone());
     }
     // stdout is for results.
-    let password = cli::prompt::password("Password: ", std::io::stderr())?;
+    let password = terminal::prompt::password("Password: ", std::io::stderr())?;
     Ok(PASSWORD.get_or_init(|| password).clone())
 }
 

@@ -3,9 +3,10 @@ use std::collections::HashMap;
 use std::time::Instant;
 
 use bytes::Bytes;
+use cli::Kind;
 use cli::flag::{default, flag};
-use cli::{Kind, progress};
 use fastrand::Rng;
+use terminal::progress;
 
 use super::job::{Job, with_receiver};
 use super::keys::Keys;

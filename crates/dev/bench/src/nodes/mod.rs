@@ -57,7 +57,7 @@ impl Nodes {
         let kinds =
             [Kind::Renewal, Kind::Node, Kind::Pod, Kind::Event].map(|kind| (kind, self.model.stock(kind)));
         let progress =
-            cli::progress::steps("storing objects", kinds.iter().map(|(_, stock)| *stock as u64).sum());
+            terminal::progress::steps("storing objects", kinds.iter().map(|(_, stock)| *stock as u64).sum());
         for (kind, stock) in kinds {
             let batch = (BATCH_BYTES / self.model.value_bytes(kind, 0)).clamp(1, request::TXN_OPS_MAX);
             for first in (0..stock).step_by(batch) {
@@ -105,7 +105,7 @@ impl Nodes {
     /// Deletes the events with their leases, one lease at a time.
     pub fn revoke_leases(&self, target: &Target) -> Result<()> {
         let mut client = Client::connect(target.clone(), 1, false)?;
-        let progress = cli::progress::steps("revoking leases", self.leases.len() as u64);
+        let progress = terminal::progress::steps("revoking leases", self.leases.len() as u64);
         for &id in &self.leases {
             match client.unary(request::LEASE_REVOKE, &LeaseRevokeRequest { id }) {
                 Err(error) if !error.to_string().ends_with("lease not found") => return Err(error),

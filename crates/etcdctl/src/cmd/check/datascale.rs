@@ -62,7 +62,7 @@ async fn datascale(mut call: Call) -> Result<(), Failure> {
 
 /// Writes `keys` keys with `clients` concurrent requests. Returns how often each error occurred.
 async fn write(client: &Client, prefix: &Bytes, keys: u32, clients: u32) -> Result<Errors, Failure> {
-    let progress = Arc::new(cli::progress::steps("writing", keys.into()));
+    let progress = Arc::new(terminal::progress::steps("writing", keys.into()));
     let next = Arc::new(AtomicU32::new(0));
     let value = Bytes::from(vec![b'v'; VALUE_BYTES]);
     let mut tasks = tokio::task::JoinSet::new();

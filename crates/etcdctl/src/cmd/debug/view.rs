@@ -1,5 +1,4 @@
 //! Computes what `debug` shows from two samples.
-use cli::table::columns;
 use diagnosis::changes::PrefixShares;
 use diagnosis::load::{LATENCY, Method, SLOW_S, methods};
 use diagnosis::members;
@@ -7,6 +6,7 @@ use diagnosis::metrics::Metrics;
 use diagnosis::sample::{MemberSample, Sample, SlowRequest};
 use diagnosis::text::rate;
 use proto::etcdserverpb::StatusResponse;
+use terminal::table::columns;
 
 use crate::print::{alarm_name, date, seconds};
 

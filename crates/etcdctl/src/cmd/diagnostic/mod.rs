@@ -61,7 +61,7 @@ async fn diagnose(mut call: Call) -> Result<(), Failure> {
         probes_writes: call.flags.is_on("probe-writes"),
         hash_timeout: (!call.flags.is_on("skip-hash")).then(|| own_timeout.unwrap_or(HASH_TIMEOUT)),
     };
-    let progress = cli::progress::spinner("querying all members");
+    let progress = terminal::progress::spinner("querying all members");
     let mut report = collect::collect(&client, &options, login_error).await;
     drop(progress);
     report.connection = connection;

@@ -36,11 +36,11 @@ fn lines(report: &Report, findings: &[Finding]) -> Vec<String> {
     }
     let rows: Vec<Vec<String>> = report.members.iter().map(row).collect();
     lines.push(String::new());
-    lines.extend(cli::table::columns(&HEADINGS, &rows).lines().map(str::to_owned));
+    lines.extend(terminal::table::columns(&HEADINGS, &rows).lines().map(str::to_owned));
     let quotas = quota_rows(report);
     if !quotas.is_empty() {
         lines.push(String::new());
-        lines.extend(cli::table::columns(&QUOTA_HEADINGS, &quotas).lines().map(str::to_owned));
+        lines.extend(terminal::table::columns(&QUOTA_HEADINGS, &quotas).lines().map(str::to_owned));
     }
     lines.extend([String::new(), checks(report)]);
     lines

@@ -92,7 +92,7 @@ pub async fn list(revert: &Revert) -> Result<(), Failure> {
 async fn read_cluster(revert: &Revert, groups: &mut Groups) -> Result<String, Failure> {
     let since = revert.flags.changed("since").then(|| revert.flags.text("since").parse()).transpose();
     let since = since.map_err(|_| Failure::args("--since needs a revision; for a time, add --backup-url"))?;
-    let _progress = cli::progress::spinner("reading the history");
+    let _progress = terminal::progress::spinner("reading the history");
     Ok(match groups.read_cluster(&revert.client, since).await.map_err(explain)? {
         (read, true) => format!("Changes before revision {} are not listed; see --since.", read.start()),
         (read, false) if *read.start() > 2 => {
@@ -146,7 +146,7 @@ fn table(groups: &[Group]) -> String {
         first.time.map(golang::local_rfc3339).into_iter().chain(cells).collect()
     };
     let headings = ["TIME", "REVISIONS", "KEYS", "STATE BEFORE", "FIRST KEY"];
-    cli::table::columns(
+    terminal::table::columns(
         &headings[usize::from(groups[0].first.time.is_none())..],
         &Vec::from_iter(groups.iter().map(row)),
     )
@@ -160,7 +160,7 @@ fn table_of_edits(edits: &[Change]) -> String {
         change.time.map(golang::local_rfc3339).into_iter().chain(cells).collect()
     };
     let headings = ["TIME", "STATE BEFORE", "CHANGED OBJECT", "FIELD AND MANAGER"];
-    cli::table::columns(
+    terminal::table::columns(
         &headings[usize::from(edits[0].time.is_none())..],
         &Vec::from_iter(edits.iter().map(row)),
     )

@@ -172,7 +172,7 @@ impl Revert {
             max_mod_revision: Some(flags.int("max-mod-rev")).filter(|revision| *revision > 0),
         };
         let (moment, past) = moment::open(self).await?;
-        let _progress = cli::progress::spinner("comparing");
+        let _progress = terminal::progress::spinner("comparing");
         let plan =
             Plan::make(&self.client, &past, self.selection.clone(), &options).await.map_err(explain)?;
         if plan.unchanged == 0 && plan.steps.is_empty() && !options.delete {

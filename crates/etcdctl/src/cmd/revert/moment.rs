@@ -47,7 +47,7 @@ pub async fn open(revert: &Revert) -> Result<(Moment, State), Failure> {
     let (moment, state) = if let Some(backup) = &revert.backup {
         export(backup, flags).await?
     } else if flags.changed("snapshot") {
-        let _progress = cli::progress::spinner("reading the snapshot");
+        let _progress = terminal::progress::spinner("reading the snapshot");
         let file = SnapshotFile::open(Path::new(flags.text("snapshot"))).await?;
         if file.is_intact == Some(false) {
             return Err(Failure::new(

@@ -120,7 +120,8 @@ pub async fn apply(
     outcome: &mut Outcome,
     signals: &mut Signals,
 ) -> Result<Ending, revert::Error> {
-    let (bar, goes_on) = (cli::progress::steps("writing", plan.writes().count() as u64), Cell::new(true));
+    let (bar, goes_on) =
+        (terminal::progress::steps("writing", plan.writes().count() as u64), Cell::new(true));
     let advance = |done: usize| {
         bar.add(done as u64);
         goes_on.get()
@@ -140,7 +141,7 @@ pub async fn apply(
 async fn confirm(count: usize) -> Result<(), Failure> {
     cli::output::check()?;
     eprint!("Revert {}? [y/N] ", count_keys(count));
-    let (answer, end) = tokio::task::spawn_blocking(cli::prompt::word).await?.unwrap_or_default();
+    let (answer, end) = tokio::task::spawn_blocking(terminal::prompt::word).await?.unwrap_or_default();
     if end.is_none() {
         eprintln!("no answer");
     }

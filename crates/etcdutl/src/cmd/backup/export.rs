@@ -5,10 +5,11 @@ use std::path::Path;
 
 use backup::Replay;
 use bytes::Bytes;
+use cli::Flags;
 use cli::failure::{Failure, code};
-use cli::{Flags, progress};
 use disk::{Disk, Open, OsDisk};
 use restore::source::Source;
+use terminal::progress;
 
 use super::{Backup, moment, wants_json, work};
 use crate::{Command, file};

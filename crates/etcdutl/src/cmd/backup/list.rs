@@ -50,5 +50,5 @@ pub fn columns(spans: &[Span]) -> String {
         ]
     };
     let headings = ["TIMELINE", "CLUSTER", "FROM", "TO", "REVISIONS", "INDEXES", "BASES", "TERM"];
-    cli::table::columns(&headings, &Vec::from_iter(spans.iter().map(row)))
+    terminal::table::columns(&headings, &Vec::from_iter(spans.iter().map(row)))
 }

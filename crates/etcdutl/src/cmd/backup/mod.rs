@@ -18,8 +18,9 @@ use bytes::Bytes;
 use cli::failure::{Failure, code};
 use cli::flag::{Flag, flag};
 use cli::stdio::Blocking;
-use cli::{Flags, Format, Kind, printable, progress};
+use cli::{Flags, Format, Kind, printable};
 use objects::{Environment, Remote};
+use terminal::progress;
 
 use crate::Command;
 

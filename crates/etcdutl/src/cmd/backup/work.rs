@@ -6,9 +6,9 @@ use std::sync::Arc;
 use backup::{Event, Scratch};
 use cli::failure::{Failure, code};
 use cli::printable;
-use cli::progress::{self, Progress};
 use disk::OsDisk;
 use tempfile::TempDir;
+use terminal::progress::{self, Progress};
 
 /// Creates a directory in `parent` that is removed when it is dropped or the process is interrupted.
 pub fn temporary_dir(parent: &Path) -> Result<TempDir, Failure> {

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use ::salvage::Input;
 use cli::failure::{Failure, code};
-use cli::progress;
+use terminal::progress;
 
 /// Far more revisions than a member can have missed.
 const REVISION_BUMP: u64 = 1_000_000_000;

@@ -105,7 +105,7 @@ impl Newest {
         let span = &self.span;
         let age_ms = chrono::Utc::now().timestamp_millis().unsigned_abs().saturating_sub(span.last.time_ms);
         let quiet = 2 * flags.duration("backup-interval");
-        let progress = cli::progress::spinner("checking that nobody writes to the backup");
+        let progress = terminal::progress::spinner("checking that nobody writes to the backup");
         std::thread::sleep(quiet.saturating_sub(Duration::from_millis(age_ms)));
         drop(progress);
 

@@ -52,7 +52,7 @@ pub fn refuse_living_quorum(
     own: Option<u64>,
     lost: &[String],
 ) -> Result<(), Failure> {
-    let _progress = cli::progress::spinner("calling the other members");
+    let _progress = terminal::progress::spinner("calling the other members");
     let is_lost = |member: &Member| lost.contains(&member.name) || lost.contains(&golang::hex(member.id));
     let mut living = Vec::new();
     // etcd 3.5 can store voters as learners, so all members count.
@@ -86,7 +86,7 @@ pub fn refuse_living_quorum(
 pub fn confirm_loss(members: &store::Members, own: Option<u64>, lost: &[String]) -> Result<(), Failure> {
     cli::output::check()?;
     eprint!("Are the others lost for good, and not merely unreachable? [y/N] ");
-    if !["y", "yes"].contains(&&*cli::prompt::word().unwrap_or_default().0.to_lowercase()) {
+    if !["y", "yes"].contains(&&*terminal::prompt::word().unwrap_or_default().0.to_lowercase()) {
         return Err(failure("nothing was changed; answer y, or add --yes"));
     }
     refuse_living_quorum(members, own, lost)

@@ -126,8 +126,8 @@ mod name_server;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use hickory_resolver::proto::rr::rdata::SRV;
-    use hickory_resolver::proto::rr::{Name, RData, Record};
+    use hickory_proto::rr::rdata::SRV;
+    use hickory_proto::rr::{Name, RData, Record};
     use name_server::{NameServer, name, resolver, srv};
 
     fn host(text: &str, last: u8) -> Record {

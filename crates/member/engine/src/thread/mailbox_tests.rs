@@ -1,4 +1,4 @@
-//! Tests of the job queue with real threads. `tests/model` checks it in all orders.
+//! Tests of the job queue with real threads. `search/tests/threads` checks it in all orders.
 
 use replica::Sleep;
 

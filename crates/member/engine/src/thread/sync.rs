@@ -1,4 +1,4 @@
-//! Locks and atomics of the files that `tests/model` checks. That test replaces this module.
+//! Locks and atomics of the files that `search/tests/threads` checks. That test replaces this module.
 
 pub use std::sync::atomic::{AtomicBool, Ordering, fence};
 

@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
-use hickory_resolver::proto::rr::Name;
+use hickory_proto::rr::Name;
 
 use super::literal;
 
@@ -18,21 +18,26 @@ pub(super) enum Source {
     System,
 }
 
-pub(super) struct Config {
-    pub sources: Vec<Source>,
-    /// Never empty.
+/// The settings of a resolver.
+pub struct Config {
+    pub(super) sources: Vec<Source>,
+    /// The name servers. Never empty.
     pub servers: Vec<SocketAddr>,
+    /// The domains that are appended to a relative name.
     pub search: Vec<Name>,
+    /// A name with this many dots is first tried without a domain.
     pub ndots: usize,
+    /// The time limit of one query.
     pub timeout: Duration,
+    /// How often each server is asked.
     pub attempts: usize,
-    pub uses_tcp: bool,
+    pub(super) uses_tcp: bool,
     /// Whether the query for IPv6 addresses waits for that for IPv4 addresses.
-    pub is_sequential: bool,
+    pub(super) is_sequential: bool,
 }
 
 impl Config {
-    pub fn read() -> Config {
+    pub(super) fn read() -> Config {
         // Comments need not be in UTF-8.
         let read = |path| String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned();
         Config::parse(
@@ -42,7 +47,7 @@ impl Config {
         )
     }
 
-    pub fn parse(resolv_conf: &str, nsswitch_conf: &str, host_name: &str) -> Config {
+    pub(super) fn parse(resolv_conf: &str, nsswitch_conf: &str, host_name: &str) -> Config {
         let domain = |text: &str| Name::from_ascii(text).ok().filter(|name| name.num_labels() > 0);
         let mut config = Config {
             sources: sources(nsswitch_conf),
@@ -90,7 +95,7 @@ impl Config {
     }
 
     /// Returns the absolute names to ask for, in order. There are none if `text` is not a name.
-    pub fn candidates(&self, text: &str) -> Vec<Name> {
+    pub(super) fn candidates(&self, text: &str) -> Vec<Name> {
         let Ok(mut name) = Name::from_ascii(text) else { return Vec::new() };
         let search = self.search.iter().filter(|_| !name.is_fqdn());
         let mut names: Vec<Name> =

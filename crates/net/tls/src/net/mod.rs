@@ -10,9 +10,11 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::JoinSet;
 
+pub use config::Config;
 pub(crate) use hosts::Hosts;
 pub use literal::canonical;
 pub use resolver::{Resolver, srv_records};
@@ -24,11 +26,13 @@ const FALLBACK_DELAY: Duration = Duration::from_millis(300);
 ///
 /// # Errors
 /// The host cannot be resolved, or all its addresses fail. The error is that of the first failure.
-pub async fn connect(address: &str, local: Option<IpAddr>) -> io::Result<TcpStream> {
-    let mut addresses = lookup(address).await?;
-    addresses.retain(|address| local.is_none_or(|local| local.is_ipv4() == address.is_ipv4()));
-    sort(&mut addresses);
-    connect_any(addresses, local).await
+pub fn connect(address: &str, local: Option<IpAddr>) -> BoxFuture<'_, io::Result<TcpStream>> {
+    Box::pin(async move {
+        let mut addresses = lookup(address).await?;
+        addresses.retain(|address| local.is_none_or(|local| local.is_ipv4() == address.is_ipv4()));
+        sort(&mut addresses);
+        connect_any(addresses, local).await
+    })
 }
 
 /// Orders addresses by the main rules of RFC 6724, but gives the second place to the other family.
@@ -85,16 +89,18 @@ async fn connect_one(address: SocketAddr, local: Option<IpAddr>) -> io::Result<T
 ///
 /// # Errors
 /// The host cannot be resolved, or the port is invalid, which has the kind `InvalidInput`.
-pub async fn lookup(address: &str) -> io::Result<Vec<SocketAddr>> {
-    let (host, port) = literal::split(address)?;
-    if let Some(addresses) = without_lookup(&host, port) {
-        return Ok(addresses);
-    }
-    let resolver = Resolver::of_system();
-    resolver
-        .addresses(&host, port)
-        .await
-        .map_err(|reason| io::Error::other(resolver.describe(&host, &reason)))
+pub fn lookup(address: &str) -> BoxFuture<'_, io::Result<Vec<SocketAddr>>> {
+    Box::pin(async move {
+        let (host, port) = literal::split(address)?;
+        if let Some(addresses) = without_lookup(&host, port) {
+            return Ok(addresses);
+        }
+        let resolver = Resolver::of_system();
+        resolver
+            .addresses(&host, port)
+            .await
+            .map_err(|reason| io::Error::other(resolver.describe(&host, &reason)))
+    })
 }
 
 /// Like [`lookup`], for the start of a program. Blocks the thread, which may belong to a runtime.

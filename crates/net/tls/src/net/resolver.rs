@@ -6,13 +6,9 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 
-use hickory_resolver::TokioResolver;
-use hickory_resolver::config::{NameServerConfig, ResolverConfig};
-use hickory_resolver::net::NetError;
-use hickory_resolver::net::runtime::TokioRuntimeProvider;
-use hickory_resolver::proto::op::Query;
-use hickory_resolver::proto::rr::rdata::SRV;
-use hickory_resolver::proto::rr::{Name, RData, RecordType};
+use hickory_proto::op::Query;
+use hickory_proto::rr::rdata::SRV;
+use hickory_proto::rr::{Name, RData, RecordType};
 use tokio::sync::{Notify, Semaphore};
 
 use super::config::{Config, Source};
@@ -39,23 +35,10 @@ impl Resolver {
         Resolver(Config { servers: vec![server], ..Config::parse("", "", "") })
     }
 
-    /// Returns hickory's resolver with these settings, which the API of the client exposes.
-    ///
-    /// # Errors
-    /// hickory refuses the settings.
-    pub fn into_hickory(self) -> Result<TokioResolver, NetError> {
-        let servers = self.0.servers.iter().map(|server| {
-            let mut config = NameServerConfig::udp_and_tcp(server.ip());
-            for connection in &mut config.connections {
-                connection.port = server.port();
-            }
-            config
-        });
-        let config = ResolverConfig::from_parts(None, self.0.search, servers.collect());
-        let mut builder = TokioResolver::builder_with_config(config, TokioRuntimeProvider::default());
-        let options = builder.options_mut();
-        (options.ndots, options.timeout, options.attempts) = (self.0.ndots, self.0.timeout, self.0.attempts);
-        builder.build()
+    /// Returns the settings.
+    #[must_use]
+    pub fn into_config(self) -> Config {
+        self.0
     }
 
     /// Returns at least one address of a host.
@@ -184,8 +167,8 @@ fn is_host_name(target: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use hickory_resolver::proto::op::{Message, ResponseCode};
-    use hickory_resolver::proto::rr::Record;
+    use hickory_proto::op::{Message, ResponseCode};
+    use hickory_proto::rr::Record;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::{TcpListener, UdpSocket};
 

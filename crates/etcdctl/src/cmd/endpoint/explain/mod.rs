@@ -77,7 +77,7 @@ async fn connect(call: &mut Call) -> Result<Session, Failure> {
 }
 
 async fn compare_with_retries(members: &Members, revision: Option<i64>) -> Result<Report, Problem> {
-    let _spinner = cli::progress::spinner("Comparing members");
+    let _spinner = terminal::progress::spinner("Comparing members");
     for _ in 1..ATTEMPTS_MAX {
         let report = compare(members, revision).await?;
         if report.names_keys()

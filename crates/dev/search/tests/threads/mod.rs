@@ -4,9 +4,9 @@
 // The files under test use the locks and atomics of the module `sync` next to them.
 mod events;
 #[allow(dead_code)]
-#[path = "../../src/thread/mailbox.rs"]
+#[path = "../../../../member/engine/src/thread/mailbox.rs"]
 mod mailbox;
-#[path = "../../src/thread/space.rs"]
+#[path = "../../../../member/engine/src/thread/space.rs"]
 mod space;
 mod sync;
 

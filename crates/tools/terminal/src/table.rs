@@ -44,7 +44,7 @@ pub fn draw(headings: &[&str], rows: &[Vec<String>], out: &mut dyn Write) -> io:
 /// Control characters in cells are escaped.
 pub fn columns(headings: &[&str], rows: &[Vec<String>]) -> String {
     let headings = headings.iter().map(|heading| (*heading).to_owned()).collect();
-    let rows = rows.iter().map(|row| row.iter().map(|cell| crate::printable(cell)).collect());
+    let rows = rows.iter().map(|row| row.iter().map(|cell| cli::printable(cell)).collect());
     let rows: Vec<Vec<String>> = [headings].into_iter().chain(rows).collect();
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
     let widths: Vec<usize> = (0..rows[0].len()).map(width).collect();

@@ -7,8 +7,8 @@ use loom::thread;
 
 use replica::EventQueue;
 
-use crate::mailbox::{Receiver, Sender, mailbox};
-use crate::sync::Mutex;
+use super::mailbox::{Receiver, Sender, mailbox};
+use super::sync::Mutex;
 
 enum WatchJob {
     Wake,

@@ -4,10 +4,9 @@
 use std::io::{self, IsTerminal, Read, Write};
 use std::os::fd::AsFd;
 
+use cli::output;
+use cli::stdio::Blocking;
 use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, tcgetattr, tcsetattr};
-
-use crate::output;
-use crate::stdio::Blocking;
 
 /// Ctrl-C.
 const INTERRUPT: u8 = 3;
