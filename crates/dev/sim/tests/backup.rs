@@ -6,6 +6,7 @@ fn run(seed: u64) -> Summary {
 }
 
 #[test]
+#[ignore = "slow: many seeds"]
 fn every_restorable_state_equals_the_model() {
     if let Ok(seed) = std::env::var("BALSA_SEED") {
         return println!("{:?}", run(seed.parse().unwrap()));

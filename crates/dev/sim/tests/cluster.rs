@@ -58,6 +58,7 @@ fn covers_all_events(sum: &Summary) -> bool {
 }
 
 #[test]
+#[ignore = "slow: many seeds"]
 fn clusters_stay_consistent_under_faults() {
     if let Some(seed) = number("BALSA_SEED") {
         return println!("seed {seed}: {:?}", run(seed));
@@ -85,6 +86,7 @@ fn clusters_stay_consistent_under_faults() {
 }
 
 #[test]
+#[ignore = "slow: many seeds"]
 fn healthy_majority_serves_its_clients() {
     let mut sum = Summary::default();
     for seed in 0..SEEDS_MIN {

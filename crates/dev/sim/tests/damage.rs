@@ -6,6 +6,7 @@ fn run(seed: u64) -> Summary {
 }
 
 #[test]
+#[ignore = "slow: many seeds"]
 fn damaged_members_are_repaired_and_intact_ones_are_never_accused() {
     if let Ok(seed) = std::env::var("BALSA_SEED") {
         return println!("{:?}", run(seed.parse().unwrap()));
@@ -30,6 +31,7 @@ fn damaged_members_are_repaired_and_intact_ones_are_never_accused() {
 }
 
 #[test]
+#[ignore = "slow: many seeds"]
 fn backup_of_a_cluster_with_damage_restores_the_acknowledged_values() {
     for seed in 1..=4 {
         Cluster::new(seed)
@@ -41,6 +43,7 @@ fn backup_of_a_cluster_with_damage_restores_the_acknowledged_values() {
 }
 
 #[test]
+#[ignore = "slow: many seeds"]
 fn lost_writes_that_the_files_reveal_are_never_served() {
     let mut sum = Summary::default();
     for seed in 1..=200 {

@@ -1,4 +1,5 @@
-//! Simulations with fixed seeds, and the injected bugs that they must find.
+//! Simulations with fixed seeds, and the injected bugs that they must find. Runs of many seeds are ignored unless
+//! they are asked for, as in CI.
 
 mod backup;
 mod cluster;
@@ -7,6 +8,7 @@ mod cluster_mutations;
 mod damage;
 #[cfg(feature = "mutations")]
 mod damage_mutations;
+mod few_seeds;
 mod members_file;
 #[cfg(feature = "mutations")]
 mod sick_mutations;

@@ -6,6 +6,7 @@ fn run(seed: u64) -> Summary {
 }
 
 #[test]
+#[ignore = "slow: many seeds"]
 fn voters_follow_the_list_through_each_kind_of_step() {
     if let Ok(seed) = std::env::var("BALSA_SEED") {
         return println!("{:?}", run(seed.parse().unwrap()));
@@ -26,6 +27,7 @@ fn voters_follow_the_list_through_each_kind_of_step() {
 }
 
 #[test]
+#[ignore = "slow: many seeds"]
 fn damaged_members_are_repaired_and_unusable_ones_are_replaced() {
     let mut sum = Summary::default();
     for seed in 2..=4 {

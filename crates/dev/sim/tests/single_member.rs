@@ -36,6 +36,7 @@ fn run_seeds(
 }
 
 #[test]
+#[ignore = "slow: many seeds"]
 fn acknowledged_writes_survive_random_faults() {
     let run = |seed| Simulation::run(seed).unwrap_or_else(|failure| panic!("{failure}"));
     if let Some(seed) = number("BALSA_SEED") {

@@ -1,6 +1,7 @@
 //! Faults that never end, with the timers of production.
 
 #[test]
+#[ignore = "slow: many seeds"]
 fn capable_member_leads_and_the_leadership_comes_to_rest() {
     let seeds = 0..if std::env::var_os("BALSA_LONG").is_some() { 3000 } else { 100 };
     let run = |seed| sim::Steady::new(seed, |_| {})?.execute().map_err(|what| format!("seed {seed}: {what}"));
