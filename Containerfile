@@ -5,11 +5,11 @@ WORKDIR /src
 COPY . .
 # With --target, only the programs are static, and not the macros that the compiler loads.
 RUN host=$(rustc --print=host-tuple) \
-    && RUSTFLAGS=-Ctarget-feature=+crt-static cargo build --release --locked --target "$host" \
+    && RUSTFLAGS=-Ctarget-feature=+crt-static cargo build --profile=shipped --locked --target "$host" \
         --package balsa-server --package balsa-etcdctl --package balsa-etcdutl \
     && install -D -m 644 -t /out/doc LICENSE \
     && cargo xtask notices > /out/doc/THIRD-PARTY-NOTICES \
-    && cd "target/$host/release" \
+    && cd "target/$host/shipped" \
     && install -D -s -t /out/bin etcd etcdctl etcdutl \
     && mkdir /out/data
 

@@ -1,4 +1,5 @@
-//! Lets `cargo run` and `cargo test --workspace` share their compiled dependencies. This crate is internal.
+//! Lets `cargo run`, `cargo test` and `cargo test --workspace` share their compiled dependencies.
+//! This crate is internal.
 //!
 //! Cargo compiles a dependency with the features that any selected package asks for. This package is a default member
 //! of the workspace, so `cargo run` selects it, and its manifest asks for what the tests would add. Nothing depends on

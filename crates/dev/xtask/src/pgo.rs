@@ -11,12 +11,12 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 const USAGE: &str = "cargo xtask pgo [--bench PATH] [--reuse]
 
-Builds etcd and etcdctl for this machine into target/HOST/release, optimized with a profile of the benchmark.
+Builds etcd and etcdctl for this machine into target/HOST/shipped, optimized with a profile of the benchmark.
 
   --bench PATH   train with this balsa-bench instead of building it
   --reuse        use the profile of the last run; functions that have changed since then do not gain from it";
 
-const SELECTION: [&str; 3] = ["--release", "--package=balsa-server", "--package=balsa-etcdctl"];
+const SELECTION: [&str; 3] = ["--profile=shipped", "--package=balsa-server", "--package=balsa-etcdctl"];
 
 /// Arguments of the benchmark, and the weights of their counts. The quiet load has few requests, but matters most. The
 /// other loads keep their code from being treated as cold.
@@ -51,7 +51,7 @@ pub fn run(mut args: impl Iterator<Item = String>) -> Result<()> {
     let metadata = output(cargo().args(["metadata", "--format-version=1", "--no-deps"]))?;
     let metadata: serde_json::Value = serde_json::from_str(&metadata)?;
     let target = metadata["target_directory"].as_str().ok_or("cargo names no target directory")?;
-    let pgo = Pgo::new(Path::new(target), "release")?;
+    let pgo = Pgo::new(Path::new(target))?;
     if !reuse {
         pgo.train(&SELECTION, bench)?;
     }
@@ -69,7 +69,7 @@ pub fn resolve_bench(path: &str) -> Result<PathBuf> {
     Ok(bench)
 }
 
-/// The optimization of one of Cargo's profiles for this machine.
+/// The optimization of Cargo's profile `shipped` for this machine.
 pub struct Pgo {
     host: String,
     profdata: PathBuf,
@@ -81,7 +81,7 @@ pub struct Pgo {
 
 impl Pgo {
     /// Fails unless there is an `llvm-profdata` that matches the compiler.
-    pub fn new(target: &Path, cargo_profile: &str) -> Result<Pgo> {
+    pub fn new(target: &Path) -> Result<Pgo> {
         let rustc = |arg| output(Command::new("rustc").arg(arg));
         let host = rustc("--print=host-tuple")?;
         let of_rustup = Path::new(&rustc("--print=target-libdir")?).with_file_name("bin/llvm-profdata");
@@ -95,7 +95,7 @@ impl Pgo {
             )
             .into());
         }
-        Ok(Pgo { built: target.join(&host).join(cargo_profile), target: target.to_owned(), host, profdata })
+        Ok(Pgo { built: target.join(&host).join("shipped"), target: target.to_owned(), host, profdata })
     }
 
     fn profile(&self) -> PathBuf {

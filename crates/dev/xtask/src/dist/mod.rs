@@ -165,7 +165,7 @@ pub fn run(args: impl Iterator<Item = String>) -> Result<()> {
     let target = Path::new(metadata["target_directory"].as_str().ok_or("cargo names no target directory")?);
     // A profile fits only the target on which it was recorded, and an emulator would distort the training.
     let is_trained = |arch: &Arch| !options.no_pgo && arch.qemu().is_none();
-    let pgo = options.arches.iter().any(is_trained).then(|| Pgo::new(target, "shipped")).transpose();
+    let pgo = options.arches.iter().any(is_trained).then(|| Pgo::new(target)).transpose();
     let pgo = pgo.map_err(|error| format!("{error}; or pass --no-pgo"))?;
     let commit = Commit::read(&source)?;
 
