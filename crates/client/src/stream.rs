@@ -48,19 +48,11 @@ impl<R> Incoming<R> {
     /// # Errors
     /// The stream ended with an error.
     pub async fn next(&mut self) -> Result<Option<R>, Error> {
-        let response = self.responses.next().await?;
+        let response = match self.responses.first.take() {
+            Some(first) => Some(first),
+            None => self.responses.rest.message().await?,
+        };
         Ok(response.map(self.decode).transpose()?)
-    }
-}
-
-impl Responses {
-    fn next(&mut self) -> BoxFuture<'_, Result<Option<Bytes>, Status>> {
-        Box::pin(async {
-            match self.first.take() {
-                Some(first) => Ok(Some(first)),
-                None => self.rest.message().await,
-            }
-        })
     }
 }
 

@@ -11,7 +11,7 @@ cargo xtask bench [options] [scenario …]     all scenarios except join-2g and 
 
   --list           list the scenarios
   --results        the table of docs/performance.md, in Markdown: one round of its scenarios, some shortened
-  --balsa PATH     Balsa's binary (default: the release build)
+  --balsa PATH     Balsa's binary (default: the one beside this program)
   --other PATH     the etcd to compare with (default: ETCD_GO, or else Go etcd 3.5.1 from PyPI)
   --kine PATH      also run apiserver-1 on this Kine, with its default of SQLite
   --name NAME      name of the other server in tables and plots (default: other)

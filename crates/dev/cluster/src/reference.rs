@@ -135,8 +135,8 @@ pub fn etcdutl(program: &Path) -> PathBuf {
 fn sibling_binary(other: &Path, name: &str) -> PathBuf {
     let program = other.with_file_name(name);
     if !program.exists() {
-        let is_release = other.parent().is_some_and(|dir| dir.ends_with("release"));
-        let profile = if is_release { "release" } else { "dev" };
+        let is_in = |profile: &&str| other.parent().is_some_and(|dir| dir.ends_with(profile));
+        let profile = ["release", "shipped"].into_iter().find(is_in).unwrap_or("dev");
         let built = Command::new(env!("CARGO")).args(["build", "--bin", name, "--profile", profile]).status();
         assert!(built.is_ok_and(|status| status.success()) && program.exists(), "cannot build {name}");
     }

@@ -55,9 +55,9 @@
 //! The crate must not use real files, clocks or sockets, nor randomness that does not come from the seed.
 //!
 //! # Testing
-//! `cargo test -p balsa-sim` runs fixed seeds, and with `BALSA_LONG=1` new ones for some minutes. `cargo xtask sim
-//! --seed N` replays one run; `cargo xtask soak --minutes N` runs new seeds. With the feature `mutations`, injected
-//! bugs ([`Mutation`]) prove that the checkers work.
+//! `cargo test -p balsa-sim -- --include-ignored` runs fixed seeds, and with `BALSA_LONG=1` new ones for some minutes.
+//! `cargo xtask sim --seed N` replays one run; `cargo xtask soak --minutes N` runs new seeds. With the feature
+//! `mutations`, injected bugs ([`Mutation`]) prove that the checkers work.
 
 mod alarm_checker;
 mod boot;

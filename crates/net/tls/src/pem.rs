@@ -178,7 +178,7 @@ pub(crate) fn check_key_length(certificate: &X509Certificate<'_>, path: &str) ->
 fn token_key(_uri: &str, _leaf: &CertificateDer<'_>) -> Result<Arc<dyn SigningKey>, Error> {
     Err(Error::new(
         "the private key is in a PKCS #11 token, which this build cannot use; build it with `cargo build --release \
-         --features pkcs11`, or name a key file",
+         -p balsa-server --features pkcs11`, or name a key file",
     ))
 }
 

@@ -149,3 +149,7 @@ functions! {
 fn incoming_has_auto_traits_for_every_response<R>(incoming: Incoming<R>) -> impl Shared {
     incoming
 }
+
+fn next_response_can_be_shared(incoming: &mut Incoming<SnapshotResponse>) -> impl Sync {
+    incoming.next()
+}

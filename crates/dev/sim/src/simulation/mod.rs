@@ -110,7 +110,7 @@ impl Simulation {
     /// # Errors
     /// Returns the first violation found, with the timeline of the run.
     pub fn execute(&self) -> Result<Report, Failure> {
-        let replay_command = "BALSA_SEED={} cargo test -p balsa-sim single_member::";
+        let replay_command = "BALSA_SEED={} cargo test random_faults -- --ignored";
         Failure::run_traced(self.seed, replay_command, |traced| {
             let plan = Simulation { traced, ..self.clone() };
             let mut run = Run::new(&plan)?;
