@@ -110,6 +110,9 @@ impl Tls {
     }
 }
 
+/// A new connection, and the host at which it ends.
+type Connected = (Box<dyn Stream>, Host);
+
 impl Dialer {
     /// Creates a dialer with etcd's timeout: one second plus the election timeout.
     ///
@@ -172,7 +175,7 @@ impl Dialer {
         &'a self,
         url: &'a str,
         send_timeout: Option<Duration>,
-    ) -> BoxFuture<'a, Result<(Box<dyn Stream>, Host), Error>> {
+    ) -> BoxFuture<'a, Result<Connected, Error>> {
         Box::pin(async move {
             if self.permitted.lock().as_ref().is_some_and(|permitted| !permitted.contains(url)) {
                 return Err(Error::Url(format!(
