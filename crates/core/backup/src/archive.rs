@@ -20,6 +20,8 @@ pub struct Listed {
     pub name: String,
     /// A hash of what the listing tells about the content, such as size and time.
     pub stamp: u64,
+    /// The stored size.
+    pub size_bytes: u64,
 }
 
 /// A store of immutable objects. All calls block. A call that fails may still take effect, even later.
@@ -113,6 +115,16 @@ impl Archive<'_> {
     /// Returns the sorted names in a directory of a timeline.
     pub(crate) fn list(self, timeline: u64, kind: &str) -> Result<Vec<Name>, Error> {
         Ok(self.stamps(&name::dir(timeline, kind), "")?.into_keys().collect())
+    }
+
+    /// Returns the stored size of the log objects with these numbers.
+    pub(crate) fn log_bytes(self, timeline: u64, numbers: RangeInclusive<u64>) -> Result<u64, Error> {
+        let objects = self.objects.list(&name::dir(timeline, "log"), "")?.into_iter();
+        let is_wanted = |name: Name| numbers.contains(&name.number());
+        Ok(objects
+            .filter(|log| Name::parse(&log.name).is_some_and(is_wanted))
+            .map(|log| log.size_bytes)
+            .sum())
     }
 
     /// Returns the numbers of all timelines.

@@ -80,6 +80,13 @@ impl Catalog {
         self.problems.retain(|problem| name_of(problem).is_some_and(|name| name.timeline() == timeline));
     }
 
+    /// Returns whether `error` concerns an object that retention has deleted since the listing.
+    pub fn has_retired(&self, archive: Archive<'_>, error: &Error) -> Result<bool, Error> {
+        let mut problems = vec![error.clone()];
+        self.excuse(archive, &mut problems)?;
+        Ok(problems.is_empty())
+    }
+
     /// Removes the problems of objects that retention has deleted since the listing, and those of
     /// [`Catalog::retired`] timelines, which it returns.
     pub(crate) fn excuse(

@@ -5,8 +5,9 @@ use store::Digest;
 use crate::record::Base;
 use crate::{Archive, Error, Event, Replay, Scratch, Span, Target};
 
-/// A log of so many entries is replayed within seconds.
+/// A log within both limits is replayed within seconds. The bytes are compressed.
 const SHORT_LOG_ENTRIES: u64 = 100_000;
+const SHORT_LOG_BYTES: u64 = 64 << 20;
 
 /// The state at the mark of a base, as an older base and its log give it.
 struct Rebuilt<'a> {
@@ -25,7 +26,7 @@ pub(crate) fn open<'a>(
 ) -> Result<Replay<'a>, Error> {
     let mut replay = Replay::open(archive, span, base, scratch, observer)?;
     let digest = match replay.digest(base) {
-        Ok(digest) if !is_worth_comparing(span, base, &digest) => return Ok(replay),
+        Ok(digest) if !is_worth_comparing(archive, span, base, &digest)? => return Ok(replay),
         Err(error) if !error.is_of_one_object() => return Err(error),
         digest => digest,
     };
@@ -34,7 +35,15 @@ pub(crate) fn open<'a>(
         // All replays use the same file.
         drop(replay);
         observer(Event::Comparing(base.number));
-        if let Some(rebuilt) = rebuild(archive, span, base, scratch, observer)?
+        let rebuilt = match rebuild(archive, span, base, scratch, observer) {
+            // The database may once have been much larger than the one that is wanted.
+            Err(Error::Scratch(_)) if digest.is_ok() => {
+                observer(Event::SkippedComparison(base.number));
+                None
+            }
+            rebuilt => rebuilt?,
+        };
+        if let Some(rebuilt) = rebuilt
             && let Err(problem) = digest.clone().and_then(|digest| compare(base, &digest, &rebuilt.digest))
         {
             observer(Event::ReplacedBase(&problem, rebuilt.older_base));
@@ -50,9 +59,18 @@ pub(crate) fn open<'a>(
 }
 
 /// Returns whether a base that seems intact justifies the replay of the whole log, which prolongs an outage.
-fn is_worth_comparing(span: &Span, base: &Base, digest: &Digest) -> bool {
+fn is_worth_comparing(
+    archive: Archive<'_>,
+    span: &Span,
+    base: &Base,
+    digest: &Digest,
+) -> Result<bool, Error> {
     // Members compare their databases before they publish a base.
-    digest.voters.len() <= 1 && base.mark.index.saturating_sub(span.first.index) <= SHORT_LOG_ENTRIES
+    let is_alone = digest.voters.len() <= 1;
+    let Some(oldest) = older_bases(span, base).next().filter(|_| is_alone) else { return Ok(false) };
+    let logs = oldest.after.number + 1..=base.after.number;
+    Ok(base.mark.index.saturating_sub(span.first.index) <= SHORT_LOG_ENTRIES
+        && archive.log_bytes(span.timeline, logs)? <= SHORT_LOG_BYTES)
 }
 
 /// Fails if the `digest` of a base differs from the state that was `replayed` up to its mark.

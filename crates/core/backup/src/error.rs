@@ -30,6 +30,9 @@ pub enum Error {
     /// The object store refuses access.
     #[error("{0}")]
     Denied(String),
+    /// The database of a replay cannot be written, usually because its disk is full.
+    #[error("{0}")]
+    Scratch(String),
     /// The object store, a local file or the member has failed.
     #[error("{0}")]
     Failed(String),
@@ -55,7 +58,7 @@ impl Error {
             Error::Damaged { name, .. } | Error::Unreadable { name, .. } | Error::Archived(name) => {
                 Some(name)
             }
-            Error::NotCovered(_) | Error::Denied(_) | Error::Failed(_) => None,
+            Error::NotCovered(_) | Error::Denied(_) | Error::Scratch(_) | Error::Failed(_) => None,
         }
     }
 

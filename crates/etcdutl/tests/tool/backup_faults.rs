@@ -310,3 +310,36 @@ fn replay_that_misses_a_write_fails_verify_and_replaces_no_base() {
     let newest = format!("--base={}", tool(dir, "list", &[])[0]["bases"]);
     assert_eq!(tool(dir, "export", &["latest.db"]), tool(dir, "export", &["chosen.db", newest.as_str()]));
 }
+
+#[test]
+#[ignore = "external: user namespaces"]
+fn restore_needs_no_room_for_an_older_and_larger_database() {
+    let scratch = tempfile::tempdir().unwrap();
+    let dir = scratch.path();
+    let mut cluster = prepare(dir, Setup::new(&balsa(), 1, dir), &[]);
+    let backup_variables = std::mem::take(&mut cluster.members[0].variables);
+    cluster.start_all().unwrap();
+    let large = "x".repeat(100_000);
+    for n in 0..40 {
+        ctl(&cluster, &["put", &format!("large/{n}"), &large]);
+    }
+    cluster.members[0].stop().unwrap();
+    cluster.members[0].variables = backup_variables;
+    cluster.restart(0).unwrap();
+    wait_shipped(&cluster);
+    ctl(&cluster, &["del", "--prefix", "large/"]);
+    ctl(&cluster, &["compaction", "42", "--physical"]);
+    ctl(&cluster, &["defrag"]);
+    add_bases(dir, &mut cluster);
+
+    let small = dir.join("small");
+    fs::create_dir(&small).unwrap();
+    let namespace = Namespace::unprivileged(r#"mount -t tmpfs -o size=3m tmpfs "$1""#, &small);
+    let mut export = namespace.enter(etcdutl());
+    export.args(["backup", "export", &url(dir)]).arg(small.join("s.db"));
+    let output = process::output(export.arg("--key-file").arg(dir.join("key")), "").unwrap();
+    assert!(
+        output.status.success() && String::from_utf8_lossy(&output.stderr).contains("no room"),
+        "{output:?}"
+    );
+}

@@ -152,3 +152,30 @@ fn snapshot_status_checks_the_hash_if_there_is_one() {
     let (out, err, code) = status(&snapshot);
     assert!(code == 1 && out.is_empty() && err.contains("copy.db: expected sha256"), "{out}{err}");
 }
+
+#[test]
+#[ignore = "external: mkfifo"]
+fn verify_passes_if_retention_removes_all_bases_that_it_has_listed() {
+    let dir = copy();
+    let timeline = dir.path().join("backup/000001");
+    let [old_base, new_base] = ["00000001", "00000002"].map(|name| timeline.join("bases").join(name));
+    let hidden = dir.path().join("hidden");
+    fs::rename(&new_base, &hidden).unwrap();
+    // As a pipe, the part of the old base holds the trial restore until retention has run.
+    let part = timeline.join("parts/00000001-9be4bd90108be9fc-000000");
+    let content = fs::read(&part).unwrap();
+    fs::remove_file(&part).unwrap();
+    run(Path::new("mkfifo"), &[part.to_str().unwrap()], dir.path());
+
+    std::thread::scope(|scope| {
+        let verify = scope.spawn(|| try_tool(dir.path(), "verify", &[]));
+        let mut pipe = fs::File::options().write(true).open(&part).unwrap();
+        fs::rename(&hidden, &new_base).unwrap();
+        [&old_base, &part].into_iter().for_each(|path| fs::remove_file(path).unwrap());
+        std::io::Write::write_all(&mut pipe, &content).unwrap();
+        drop(pipe);
+
+        let (out, err, code) = verify.join().unwrap();
+        assert!(code == 0 && out.contains("checked bases: 1,"), "{out}{err}");
+    });
+}

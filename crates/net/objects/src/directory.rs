@@ -73,7 +73,7 @@ pub fn list(root: &Path, dir: PathBuf, after: &str) -> io::Result<Vec<Listed>> {
             {
                 let stamp =
                     BuildHasherDefault::<DefaultHasher>::new().hash_one((file.len(), file.modified().ok()));
-                objects.push(Listed { name, stamp });
+                objects.push(Listed { name, stamp, size_bytes: file.len() });
             }
         }
     }

@@ -19,6 +19,16 @@ use crate::{Cancel, Error, Event, Observer, Options, Writer};
 /// The end of the key of a NOSPACE alarm. The key is an encoded `AlarmMember`, whose last field is the type.
 const NOSPACE_SUFFIX: [u8; 2] = [0x10, 0x01];
 
+/// Where the database of a restore has come from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    /// A file, whose directory is judged too.
+    File,
+    Stream,
+    /// A backup, a recovery or a salvage, which only Balsa's tools do.
+    Built,
+}
+
 /// Copies the database to `db` and checks its hash.
 pub fn copy(
     options: &Options,
@@ -96,13 +106,13 @@ fn refuse_outdated_members(listed: &[Member], old: &[Member]) -> Result<(), Erro
 }
 
 /// Applies `log`, replaces the members of the old cluster and the position in its log, and checks the result as a start
-/// would. Returns the result of [`identify`]. If `db` `is_copy` of a file, the directory of that file is judged too.
+/// would. Returns the result of [`identify`].
 pub fn edit(
     options: &Options,
     members: &[Member],
     db: &Path,
     log: Option<&Path>,
-    is_copy: bool,
+    kind: Kind,
     observer: Observer<'_>,
     cancel: &Cancel,
 ) -> Result<(i64, u64), Error> {
@@ -116,7 +126,7 @@ pub fn edit(
     cancel.check()?;
     backend.read().check_buckets().map_err(failed)?;
     observer(Event::CheckFinished);
-    if is_copy {
+    if kind == Kind::File {
         backend = crate::replay::apply(backend, &options.snapshot, log, observer, cancel)?;
     }
     if options.has_stored_members {
@@ -131,7 +141,15 @@ pub fn edit(
             backend.delete(bucket, &record.map_err(failed)?.0);
         }
     }
-    remove_nospace_alarms(&mut backend).map_err(failed)?;
+    let alarms = nospace_alarms(&backend).map_err(failed)?;
+    if kind == Kind::Built {
+        // No new member would clear the alarms of the old ones.
+        alarms.iter().for_each(|key| backend.delete(Bucket::Alarm, key));
+    } else if !alarms.is_empty() {
+        // Other members may be restored with Go's tool, which keeps them. A member without them would apply puts that
+        // the others skip.
+        observer(Event::KeptNospace);
+    }
     let (revision, hash) = identify(&backend, options.revision_bump).map_err(failed)?;
     if options.revision_bump > 0 {
         bump_revision(options, revision, &mut backend, observer)?;
@@ -153,16 +171,10 @@ pub fn edit(
     Ok((revision, hash))
 }
 
-/// Removes the NOSPACE alarms of the old members, which no new member would clear. CORRUPT stays, because it may concern
-/// the restored data.
-fn remove_nospace_alarms(backend: &mut Backend) -> Result<(), backend::Error> {
-    for record in backend.range(Bucket::Alarm, &[], None) {
-        let (key, _) = record?;
-        if key.ends_with(&NOSPACE_SUFFIX) {
-            backend.delete(Bucket::Alarm, &key);
-        }
-    }
-    Ok(())
+/// Returns the keys of the NOSPACE alarms. CORRUPT is left alone, because it may concern the restored data.
+fn nospace_alarms(backend: &Backend) -> Result<Vec<Vec<u8>>, backend::Error> {
+    let alarms = backend.range(Bucket::Alarm, &[], None).collect::<Result<Vec<_>, _>>()?;
+    Ok(alarms.iter().map(|(key, _)| key.to_vec()).filter(|key| key.ends_with(&NOSPACE_SUFFIX)).collect())
 }
 
 /// Returns the revision of the last record, and a hash of the restored state. Snapshots of different members at one index

@@ -53,6 +53,8 @@ pub enum Event<'a> {
     },
     /// The members of the old cluster are being removed.
     RemovingMembers,
+    /// The snapshot has the alarm NOSPACE, and so has the new cluster.
+    KeptNospace,
     /// The latest revision is being raised, and the new one marked as compacted.
     BumpingRevision {
         /// Latest revision of the snapshot.

@@ -99,7 +99,11 @@ fn create_files(
     let db = snap.join("db");
     cancel.defer(|| temporary::create_dir(&snap))?;
     let (mut log, mut options) = (None, options.clone());
-    let is_copy = matches!(input, Input::File);
+    let kind = match input {
+        Input::File => database::Kind::File,
+        Input::Stream(_) => database::Kind::Stream,
+        Input::Built(_) => database::Kind::Built,
+    };
     let source = match input {
         Input::Built(build) => build(&db, &mut options.revision_bump).map_err(Error::Build)?,
         Input::Stream(mut stream) => {
@@ -117,7 +121,7 @@ fn create_files(
         }
     };
     let options = &options;
-    let (revision, hash) = database::edit(options, members, &db, log.as_deref(), is_copy, observer, cancel)?;
+    let (revision, hash) = database::edit(options, members, &db, log.as_deref(), kind, observer, cancel)?;
     let description = format!("revision {revision} from {source} --bump-revision={}", options.revision_bump);
     // Former members must get through to hear of their removal.
     let origin =

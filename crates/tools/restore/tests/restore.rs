@@ -39,16 +39,30 @@ fn prepare(dir: &Path, alarms: &[&'static [u8]]) -> Options {
 }
 
 #[test]
-fn restore_drops_nospace_and_keeps_corrupt() {
+fn restore_of_a_snapshot_keeps_all_alarms_and_other_rescues_drop_nospace() {
     const NOSPACE: &[u8] = &[0x08, 7, 0x10, 1];
     const CORRUPT: &[u8] = &[0x08, 7, 0x10, 2];
-    let dir = tempfile::tempdir().unwrap();
-    let options = prepare(dir.path(), &[NOSPACE, CORRUPT]);
-    restore(&options, &mut |_| (), &Cancel::default()).unwrap();
+    for kind in ["file", "stream", "built"] {
+        let dir = tempfile::tempdir().unwrap();
+        let options = prepare(dir.path(), &[NOSPACE, CORRUPT]);
+        let mut build = |db: &Path, _: &mut u64| {
+            std::fs::copy(&options.snapshot, db).map(|_| String::new()).map_err(|error| error.to_string())
+        };
+        let input = match kind {
+            "file" => restore::Input::File,
+            "stream" => restore::Input::Stream(Box::new(std::fs::File::open(&options.snapshot).unwrap())),
+            _ => restore::Input::Built(&mut build),
+        };
+        let mut has_warned = false;
+        let mut observer =
+            |event: restore::Event<'_>| has_warned |= matches!(event, restore::Event::KeptNospace);
+        restore::restore_with(&options, input, &mut observer, &Cancel::default()).unwrap();
 
-    let tx = Reader::open(&OsDisk, &options.data_dir.join("member/snap/db")).unwrap().read();
-    assert!(tx.get(Bucket::Alarm, NOSPACE).unwrap().is_none());
-    assert!(tx.get(Bucket::Alarm, CORRUPT).unwrap().is_some());
+        let tx = Reader::open(&OsDisk, &options.data_dir.join("member/snap/db")).unwrap().read();
+        assert_eq!(tx.get(Bucket::Alarm, NOSPACE).unwrap().is_some(), kind != "built", "{kind}");
+        assert_eq!(has_warned, kind != "built", "{kind}");
+        assert!(tx.get(Bucket::Alarm, CORRUPT).unwrap().is_some());
+    }
 }
 
 #[test]

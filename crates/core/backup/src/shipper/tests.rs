@@ -27,7 +27,7 @@ impl Objects for Memory {
             .borrow()
             .keys()
             .filter(|name| name.starts_with(dir) && name.as_str() > after)
-            .map(|name| Listed { name: name.clone(), stamp: 0 })
+            .map(|name| Listed { name: name.clone(), stamp: 0, size_bytes: 0 })
             .collect())
     }
     fn delete(&self, _: &[String]) -> Result<(), Error> {

@@ -99,7 +99,13 @@ impl Objects for Bucket {
         let listed = objects.iter().rev().filter(|(name, _)| name.starts_with(dir) && name.as_str() > after);
         // An object ends with its checksum.
         let stamp = |object: &Bytes| object.last_chunk().copied().map_or(0, u64::from_le_bytes);
-        Ok(listed.map(|(name, object)| Listed { name: name.clone(), stamp: stamp(object) }).collect())
+        Ok(listed
+            .map(|(name, object)| Listed {
+                name: name.clone(),
+                stamp: stamp(object),
+                size_bytes: object.len() as u64,
+            })
+            .collect())
     }
 
     fn delete(&self, names: &[String]) -> Result<(), Error> {

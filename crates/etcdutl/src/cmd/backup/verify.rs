@@ -1,6 +1,6 @@
 //! `etcdutl backup verify`
 
-use backup::{Error, Event, Mark, Replay, Report, Scratch, Span, Target};
+use backup::{Catalog, Error, Event, Mark, Replay, Report, Scratch, Span, Target};
 use bytes::Bytes;
 use cli::failure::{Failure, code};
 use cli::{Flags, printable};
@@ -17,22 +17,23 @@ pub static COMMAND: Command = Command {
     ..Command::DEFAULTS
 };
 
+/// A restore that retention overtakes so often would fail for the operator too.
+const RESTORE_ATTEMPTS: u32 = 3;
+
 fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     let [url] = args else { return Err(Failure::args("backup verify requires the URL of the backup")) };
     let (is_json, mut backup) = (wants_json(flags)?, Backup::open(flags, url)?);
     let timeline = flags.changed("timeline").then(|| flags.uint("timeline"));
-    if let Some(timeline) = timeline {
-        backup.catalog.restrict(timeline);
-    }
+    timeline.into_iter().for_each(|timeline| backup.catalog.restrict(timeline));
     let dir = work::temporary_dir(&std::env::temp_dir())?;
     let scratch = work::scratch(dir.path().join("db"));
 
     // The restore goes first, because retention may delete its base during the long replay.
-    let restored = restore_latest(&backup, timeline, &scratch);
+    let restored = restore_beside_retention(&mut backup, timeline, &scratch)?;
     let Report { bases, entries, problems, retired } =
         backup::verify(backup.archive(), &backup.catalog, &scratch, &mut work::progress())?;
     note_retired(&retired);
-    if bases == 0 && problems.is_empty() {
+    if backup.catalog.spans.is_empty() && problems.is_empty() {
         let text =
             "found no usable base; check the URL, --key-file and --timeline, or wait for the next upload";
         return Err(Failure::new(code::GENERAL, text));
@@ -47,7 +48,7 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     let mut texts = Vec::from_iter(problems.iter().map(|problem| printable(&problem.to_string())));
     texts.extend(restore_problem.clone());
     let (reached_text, reached_json) =
-        restored.ok().map(|restored| moment::describe(restored.span, restored.mark)).unzip();
+        restored.ok().map(|restored| moment::describe(&restored.span, restored.mark)).unzip();
     if is_json {
         let json = json!({
             "bases": bases,
@@ -78,19 +79,38 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
 }
 
 /// The result of a trial restore.
-struct Restored<'a> {
-    span: &'a Span,
+struct Restored {
+    span: Span,
     mark: Mark,
     /// See [`Replay::missed_mark`].
     missed_mark: Option<Mark>,
 }
 
-/// Selects and builds the state that `backup restore` gives by default.
-fn restore_latest<'a>(
-    backup: &'a Backup,
+/// Returns the result of [`restore_latest`], and lists the backup again, because retention goes on meanwhile.
+fn restore_beside_retention(
+    backup: &mut Backup,
     timeline: Option<u64>,
     scratch: &Scratch,
-) -> Result<Restored<'a>, Error> {
+) -> Result<Result<Restored, Error>, Error> {
+    let mut attempts_left = RESTORE_ATTEMPTS;
+    loop {
+        let restored = restore_latest(backup, timeline, scratch);
+        let is_overtaken = match &restored {
+            Ok(_) => false,
+            Err(error) => backup.catalog.has_retired(backup.archive(), error)?,
+        };
+        backup.catalog = Catalog::read(backup.archive())?;
+        timeline.into_iter().for_each(|timeline| backup.catalog.restrict(timeline));
+
+        attempts_left -= 1;
+        if !is_overtaken || attempts_left == 0 {
+            return Ok(restored);
+        }
+    }
+}
+
+/// Selects and builds the state that `backup restore` gives by default.
+fn restore_latest(backup: &Backup, timeline: Option<u64>, scratch: &Scratch) -> Result<Restored, Error> {
     let span = backup.catalog.select(timeline, Target::Latest)?;
     // `backup::verify` compares all bases, and reports what these warnings would.
     let mut progress = work::progress();
@@ -100,7 +120,7 @@ fn restore_latest<'a>(
         }
     };
     let replay = Replay::without_cross_check(backup.archive(), span, Target::Latest, scratch, &mut observer)?;
-    let restored = Restored { span, mark: replay.mark(), missed_mark: replay.missed_mark() };
+    let restored = Restored { span: span.clone(), mark: replay.mark(), missed_mark: replay.missed_mark() };
     replay.finish()?;
     Ok(restored)
 }

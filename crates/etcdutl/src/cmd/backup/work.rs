@@ -61,6 +61,13 @@ pub fn progress() -> impl FnMut(Event<'_>) {
                 "Checking base {number} against the older log; 'etcdutl backup restore --base={number}' skips this"
             );
         }
+        Event::SkippedComparison(number) => {
+            bar = None;
+            eprintln!(
+                "Warning: this disk has no room for the older states, so base {number} is restored without that check; \
+                 'etcdutl backup verify' makes it in TMPDIR"
+            );
+        }
         Event::ReplacedBase(error, number) => {
             bar = None;
             eprintln!("Warning: {}; using base {number} and its log instead", printable(&error.to_string()));

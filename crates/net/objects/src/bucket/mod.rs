@@ -143,7 +143,7 @@ impl Bucket {
                 let is_folder = *size == 0 && folders.contains(name);
                 let stamp = BuildHasherDefault::<DefaultHasher>::new().hash_one((size, e_tag, last_modified));
                 // Some servers ignore the offset.
-                (name > after && !is_folder).then(|| Listed { name: name.into(), stamp })
+                (name > after && !is_folder).then(|| Listed { name: name.into(), stamp, size_bytes: *size })
             });
         Ok(listed.collect())
     }

@@ -242,6 +242,11 @@ fn report(event: Event<'_>, options: &Options, bar: &mut Option<Progress>) {
         Event::RemovingMembers => {
             log::info(CALLER, "Trimming membership information from the backend...", &[])
         }
+        Event::KeptNospace => log::warn(
+            CALLER,
+            "the snapshot has the alarm NOSPACE, so the new cluster refuses puts; when it runs and has room, run 'etcdctl alarm disarm'",
+            &[],
+        ),
         Event::BumpingRevision { latest, bumped } => {
             let fields = [
                 ("latest-revision", latest.into()),
