@@ -126,6 +126,11 @@ impl Health {
         self.probe.is_some_and(|probe| probe.index.is_some()) && self.progress.ticks >= self.limits.timeout
     }
 
+    /// Returns whether entries have waited for their commit for an election timeout.
+    pub(crate) fn lacks_quorum(&self) -> bool {
+        self.stalls.quorum.ticks >= self.limits.timeout
+    }
+
     /// Records the read index of the probe, if it is among `states`.
     pub(crate) fn confirm(&mut self, states: &[raft::ReadState]) {
         if let (Some(read), Some(probe)) = (self.reads.handle_read_states(states).pop(), &mut self.probe) {

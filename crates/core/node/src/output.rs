@@ -68,6 +68,8 @@ pub struct Output {
     /// Snapshots to send. The caller adds the data of a snapshot at least as recent as the described one, keeps `to`,
     /// `from` and `term`, and reports the outcome with [`crate::Input::SnapshotSent`].
     pub send_snapshot: Vec<Message>,
+    /// Set with `send_snapshot` if no quorum has committed the newest entries within an election timeout.
+    pub lacks_quorum: bool,
     /// What to keep of the WAL for followers. Replaces the previous hold.
     pub hold_log: Option<LogHold>,
     /// Entries to read from the WAL. Each request must be answered with [`crate::Input::LogRead`].

@@ -350,7 +350,9 @@ impl Applier {
         match job {
             ControlJob::Leadership(state) => return Ok(self.set_leadership(state)),
             ControlJob::Restore(snapshot) => self.restore(&snapshot, results)?,
-            ControlJob::SendSnapshot(message) => self.attach_snapshot(message, results)?,
+            ControlJob::SendSnapshot { message, lacks_quorum } => {
+                self.attach_snapshot(message, lacks_quorum, results)?
+            }
             ControlJob::TakeSnapshot => self.take_snapshot(),
             ControlJob::Defragment => {
                 self.seal_soon();
@@ -400,7 +402,7 @@ impl Applier {
                     || self.awaits_first_request
             }
             ApplyJob::Control(job) => match job {
-                ControlJob::Restore(_) | ControlJob::SendSnapshot(_) | ControlJob::Stop => true,
+                ControlJob::Restore(_) | ControlJob::SendSnapshot { .. } | ControlJob::Stop => true,
                 ControlJob::Leadership(_)
                 | ControlJob::TakeSnapshot
                 | ControlJob::Defragment
@@ -418,7 +420,9 @@ impl Applier {
                 let copies = self.pins.iter().any(|pin| pin.with_copy && pin.index <= last);
                 (copies || self.is_overfull()).then_some(last)?
             }
-            ApplyJob::Control(ControlJob::SendSnapshot(_)) if !self.mutation.is(Mutation::CopyAheadOfLog) => {
+            ApplyJob::Control(ControlJob::SendSnapshot { .. })
+                if !self.mutation.is(Mutation::CopyAheadOfLog) =>
+            {
                 self.index
             }
             ApplyJob::Control(_) => return None,
@@ -622,13 +626,16 @@ impl Applier {
     }
 
     /// Adds a snapshot to a message for a member that is too far behind, with the source for a copy of the database at
-    /// the same index. A suspect member reports a failed transfer instead.
+    /// the same index. A member that [must not send](crate::Standing::sends_snapshot) reports a failed transfer instead.
     fn attach_snapshot<C>(
         &mut self,
         mut message: Message,
+        lacks_quorum: bool,
         results: &mut ApplyResults<C>,
     ) -> Result<(), Fatal> {
-        if self.database.standing().is_suspect() && !self.mutation.is(Mutation::SuspectSendsSnapshot) {
+        let is_needed = lacks_quorum && self.store.members().voters().any(|id| id == message.to.0);
+        let may_send = self.database.standing().sends_snapshot(message.to.0, is_needed);
+        if !may_send && !self.mutation.is(Mutation::SuspectSendsSnapshot) {
             results.inputs.push(node::Input::SnapshotSent { peer: message.to, ok: false });
             return Ok(());
         }

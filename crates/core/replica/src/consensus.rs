@@ -310,7 +310,9 @@ impl Consensus {
         }
         if output.apply.is_empty() {
             let take = output.snapshot_due.take().map(|_| ControlJob::TakeSnapshot);
-            let job = take.or_else(|| output.send_snapshot.pop().map(ControlJob::SendSnapshot));
+            let lacks_quorum = output.lacks_quorum;
+            let send = |message| ControlJob::SendSnapshot { message, lacks_quorum };
+            let job = take.or_else(|| output.send_snapshot.pop().map(send));
             return job.map(|job| (job.into(), false));
         }
         let inline = output.snapshot_due.is_none() && !self.writes_inline;

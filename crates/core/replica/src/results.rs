@@ -28,7 +28,12 @@ pub enum ControlJob {
     /// Replace the store with this snapshot from the leader. The snapshot record is already in the WAL.
     Restore(Snapshot),
     /// Send a snapshot to a member that is too far behind.
-    SendSnapshot(Message),
+    SendSnapshot {
+        /// The message, without the data.
+        message: Message,
+        /// See [`node::Output::lacks_quorum`].
+        lacks_quorum: bool,
+    },
     /// Take a snapshot of the applied state.
     TakeSnapshot,
     /// Start a defragmentation of the database.

@@ -110,11 +110,19 @@ impl StallTimer {
 pub struct PinnedCopy {
     source: Arc<SnapshotSource>,
     database: Database,
+    /// Whether the copy is sent despite a dispute.
+    is_disputed: bool,
 }
 
 impl PinnedCopy {
     pub fn new(source: SnapshotSource, database: Database) -> PinnedCopy {
-        PinnedCopy { source: Arc::new(source), database }
+        PinnedCopy { source: Arc::new(source), database, is_disputed: false }
+    }
+
+    /// Returns the copy of a Raft snapshot. The applier has [accepted](replica::Standing::sends_snapshot) a dispute that
+    /// exists by now.
+    pub(crate) fn of_snapshot(source: SnapshotSource, database: Database) -> PinnedCopy {
+        PinnedCopy { is_disputed: database.standing().is_disputed(), ..PinnedCopy::new(source, database) }
     }
 
     pub fn source(&self) -> &Arc<SnapshotSource> {
@@ -127,7 +135,8 @@ impl PinnedCopy {
     }
 
     fn read_up_to(&self, offset: u64, bytes: usize) -> Result<Bytes, CopyError> {
-        if self.database.standing().is_suspect() {
+        let standing = self.database.standing();
+        if standing.is_damaged() || standing.is_disputed() && !self.is_disputed {
             return Err(CopyError::Suspect);
         }
         let mut chunk = vec![0; bytes];

@@ -331,6 +331,18 @@ fn copy_of_unnoticed_damage_causes_a_dispute_that_the_operator_settles() {
     assert!(!cluster.log(1).contains("this member is damaged"));
 }
 
+#[test]
+fn disputed_leader_sends_a_snapshot_if_the_quorum_needs_it() {
+    let mut cluster = with_lagging_member();
+    restart_falsified(&mut cluster, 1, 1, b"precious");
+    (0..2).for_each(|at| wait_state(&cluster, at, "disputed"));
+
+    cluster.kill(1);
+    cluster.spawn(2);
+    eventually("a write", || cluster.ctl_of(&[0], &["put", "new", "value"]).code == Some(0));
+    assert_eq!(cluster.ctl(2, &["get", "fixed"]), "fixed\nprecious\n");
+}
+
 /// Lets member 2 return too far behind for the log, in a dispute with the leader that nobody else knows of.
 fn return_with_dispute(damaged: usize) -> Cluster {
     let mut cluster = with_lagging_member();

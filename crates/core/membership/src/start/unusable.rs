@@ -3,9 +3,9 @@
 use super::{Action, Fault, Situation, Table};
 use crate::{Data, History, List, Relation, rescue};
 
-const CONFLICT: &str = "it may have committed writes that the leader lacks, so it is neither repaired nor replaced. If the \
-                        others have the right data, keep a copy of its files, and give it an empty data directory. \
-                        If this member has the right data, empty the others";
+const CONFLICT: &str = "it may have committed writes that the leader lacks, so it is neither repaired nor replaced. Copy its \
+                        files before any restart, after which the leader may overwrite them. If the others have the right \
+                        data, give it an empty data directory. If this member has the right data, empty the others";
 const MOVED: &str = "it calls no member and writes no backup, because it may be a copy. Give a copy its own backup URL \
                      first. Then, as after a change of the addresses or of TLS, list the new URLs, and restart all members \
                      together with --update-peer-urls. If the change was a mistake, take it back";

@@ -136,7 +136,7 @@ impl Standing {
         }
     }
 
-    /// Returns whether the member must give no copy to anybody, and should not lead.
+    /// Returns whether the member should give no copy to anybody, and should not lead.
     pub fn is_suspect(&self) -> bool {
         self.is_damaged() || self.is_disputed()
     }
@@ -152,6 +152,14 @@ impl Standing {
             Some((own, other)) if own != other => Err(Finding::OtherBeginning),
             _ => Ok(()),
         }
+    }
+
+    /// Returns whether a Raft snapshot may go to `receiver`, which `is_needed` if no quorum commits without it.
+    ///
+    /// A disputed copy overwrites data that could show who is right, so only an outage justifies it. An opponent never
+    /// gets one, because its data may be the last that is right.
+    pub fn sends_snapshot(&self, receiver: u64, is_needed: bool) -> bool {
+        !self.is_suspect() || self.is_disputed() && is_needed && !self.opponents.contains_key(&receiver)
     }
 
     /// Returns whether a snapshot may replace the database. A disputed one may be the last good copy.
@@ -311,4 +319,19 @@ impl Database {
 /// Returns the [`Standing::history`] of a log with this first request, which contains a member id and a time.
 pub(crate) fn history_of(request: &[u8]) -> u64 {
     request.iter().fold(0, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn disputed_member_sends_a_snapshot_only_to_a_needed_voter_that_is_no_opponent() {
+        let disputed = Standing { opponents: [(2, 0)].into(), ..Standing::default() };
+        assert!(disputed.sends_snapshot(3, true));
+        assert!(!disputed.sends_snapshot(3, false));
+        assert!(!disputed.sends_snapshot(2, true));
+        assert!(!Standing { condition: Condition::Unreadable, ..disputed }.sends_snapshot(3, true));
+        assert!(Standing::default().sends_snapshot(3, false));
+    }
 }

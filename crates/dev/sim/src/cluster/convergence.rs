@@ -185,7 +185,7 @@ impl World {
         Ok(())
     }
 
-    fn describe_members(&self) -> String {
+    pub fn describe_members(&self) -> String {
         let describe = |member: &Member| {
             let id = member.identity.member;
             let Some(process) = &member.process else {

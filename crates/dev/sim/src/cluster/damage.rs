@@ -13,7 +13,7 @@ use store::Store;
 use super::integrity::Integrity;
 use super::world::World;
 use crate::boot::{self, BootError};
-use crate::process::Outgoing;
+use crate::process::{Outgoing, Process};
 use crate::rng::Rng;
 
 /// In a run with [`Kind::Values`], no fault takes the data of this member. So no acknowledged value may be lost.
@@ -111,12 +111,9 @@ impl World {
             process
                 .is_some_and(|process| process.node().raft().last_index().0 >= self.ledger.committed_count())
         };
-        // A disputed member sends no snapshot, so the removal of its lost opponent needs a quorum that has the log.
-        let is_dispute_stuck = self.disputes_with_lost_member()
-            && voters.iter().filter(|id| is_current(id)).count() <= voters.len() / 2;
         // With a members file, an intact quorum gets its new members without help. A repair needs two sources.
         let lacks_members = match self.fleet.is_used() {
-            true => voters.len() < 2 || !self.has_intact_quorum() || is_dispute_stuck,
+            true => voters.len() < 2 || !self.has_intact_quorum(),
             false => voters.len() < 3 || voters.iter().any(is_lost),
         };
         self.has_damage(Kind::Values)
@@ -279,9 +276,10 @@ impl World {
         else {
             return Ok(false);
         };
-        let is_snapshot = |outgoing: &Outgoing| matches!(outgoing, Outgoing::Snapshot(..));
-        if out.iter().any(is_snapshot) && process.applier.database().standing().is_suspect() {
-            return Err(format!("member {id} sends a snapshot although its data is suspect"));
+        for outgoing in out.iter() {
+            if let Outgoing::Snapshot(message, _) = outgoing {
+                check_snapshot(process, message.to)?;
+            }
         }
         if !process.is_damaged {
             return Ok(false);
@@ -304,6 +302,21 @@ impl World {
         }
         Ok(true)
     }
+}
+
+/// Fails if a suspect member sends a snapshot, unless it is only disputed, and a voter that is no opponent needs one
+/// while entries wait for a quorum.
+fn check_snapshot(sender: &Process, receiver: raft::MemberId) -> Result<(), String> {
+    let standing = sender.applier.database().standing();
+    let is_voter = sender.store().members().voters().any(|id| id == receiver.0);
+    let is_justified = standing.is_disputed()
+        && !standing.opponents.contains_key(&receiver.0)
+        && is_voter
+        && sender.needed_for_quorum.contains(&receiver);
+    if standing.is_suspect() && !is_justified {
+        return Err(format!("member {} sends a snapshot although its data is suspect", sender.id()));
+    }
+    Ok(())
 }
 
 /// Changes all values. Also adds a role, by which [`boot::is_altered`] knows each copy of the file.

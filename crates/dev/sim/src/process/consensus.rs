@@ -125,6 +125,10 @@ impl Process {
         let output = self.consensus.take_output();
         let line = describe_output(output);
         let conf_state = output.conf_state.clone();
+        let receivers = Vec::from_iter(output.send_snapshot.iter().map(|message| message.to));
+        if self.node().raft().committed() < self.node().raft().last_index() {
+            self.needed_for_quorum.extend(receivers);
+        }
         self.dispatch_work(env)?;
         if let Some(found) = conf_state {
             // A snapshot may have arrived after the change that led to this membership.

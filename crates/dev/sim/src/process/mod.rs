@@ -250,6 +250,8 @@ pub(crate) struct Process {
     pub removed: bool,
     /// Bits of the database were flipped, so its content is not checked.
     pub is_damaged: bool,
+    /// The members for which the node has requested a snapshot while entries waited for a quorum.
+    pub needed_for_quorum: BTreeSet<raft::MemberId>,
     pub snapshots_saved: u64,
     pub restores: u64,
     pub log_reads: u64,
@@ -371,6 +373,7 @@ impl Process {
             next_id: LEASE_CLOCK_REQUEST | seed << 20,
             removed,
             is_damaged: false,
+            needed_for_quorum: BTreeSet::new(),
             snapshots_saved: 0,
             restores: 0,
             log_reads: 0,

@@ -129,7 +129,7 @@ impl Peers {
         source: SnapshotSource,
     ) -> Result<(), String> {
         let store_timeout = STORE_TIMEOUT + Duration::from_secs(source.len() / CHECK_BYTES_PER_SECOND);
-        let copy = PinnedCopy::new(source, self.0.deps.files.database.clone());
+        let copy = PinnedCopy::of_snapshot(source, self.0.deps.files.database.clone());
         let (outgoing, sending) =
             copy.send(head, self.0.deps.stats.clone(), |bytes| peer.sent_bytes.add(bytes));
         let failure = async {

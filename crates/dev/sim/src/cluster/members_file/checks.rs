@@ -115,12 +115,12 @@ impl World {
         for _ in 0..3 * HOSTS {
             let before = self.ledger.conf_changes();
             if !self.converge(&when, |world| world.follows_list() || world.ledger.conf_changes() > before)? {
-                return match self.summary.lost_volumes
-                    + self.summary.unusable_volumes
-                    + self.summary.damaged_databases
-                {
-                    0 => Err("the quorum is lost although all data is intact".into()),
-                    _ => Ok(false),
+                return match self.has_intact_quorum() {
+                    true => Err(format!(
+                        "the intact voters are a quorum, but make no progress: {}",
+                        self.describe_members()
+                    )),
+                    false => Ok(false),
                 };
             }
             if self.follows_list() {
