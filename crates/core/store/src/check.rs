@@ -111,14 +111,16 @@ pub fn is_txn_read_only(r: &pb::TxnRequest) -> bool {
     r.success.iter().chain(&r.failure).all(is_range)
 }
 
-/// Returns whether all operations are serializable ranges. Such a txn needs no linearizable read.
+/// Returns whether all operations are serializable ranges. Such a txn needs no linearizable read. Comparisons
+/// without operations do need one, because the client has not asked for an old result.
 #[must_use]
 pub fn is_txn_serializable(r: &pb::TxnRequest) -> bool {
     let serializable = |op: &pb::RequestOp| match &op.request {
         Some(Op::RequestRange(range)) => range.serializable,
         _ => false,
     };
-    r.success.iter().chain(&r.failure).all(serializable)
+    let only_compares = !r.compare.is_empty() && r.success.is_empty() && r.failure.is_empty();
+    !only_compares && r.success.iter().chain(&r.failure).all(serializable)
 }
 
 fn check_ops(r: &pb::TxnRequest, ops_max: usize) -> Result<(), ApplyError> {
@@ -202,5 +204,16 @@ mod tests {
         for (name, txn, is_valid) in table {
             assert_eq!(check_txn(&txn, TXN_OPS_MAX).is_ok(), is_valid, "{name}");
         }
+    }
+
+    #[test]
+    fn txn_with_only_comparisons_is_linearizable() {
+        let compare = vec![pb::Compare { key: "k".into(), ..Default::default() }];
+        let get = pb::RangeRequest { serializable: true, ..Default::default() };
+        let get = pb::RequestOp { request: Some(Op::RequestRange(get)) };
+        let txn = pb::TxnRequest { compare, ..Default::default() };
+        assert!(!is_txn_serializable(&txn));
+        assert!(is_txn_serializable(&pb::TxnRequest { failure: vec![get], ..txn }));
+        assert!(is_txn_serializable(&pb::TxnRequest::default()));
     }
 }

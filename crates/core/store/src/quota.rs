@@ -65,6 +65,13 @@ pub fn txn_cost(r: &pb::TxnRequest) -> u64 {
     branch_cost(&r.success).max(branch_cost(&r.failure))
 }
 
+/// Returns whether a Txn has puts, and all of them are nested. Some releases of Go etcd count none of those.
+#[must_use]
+pub fn has_only_nested_puts(r: &pb::TxnRequest) -> bool {
+    let is_put = |op: &pb::RequestOp| matches!(op.request, Some(Op::RequestPut(_)));
+    !r.success.iter().chain(&r.failure).any(is_put) && txn_cost(r) > 0
+}
+
 fn branch_cost(ops: &[pb::RequestOp]) -> u64 {
     let cost = |op: &pb::RequestOp| match &op.request {
         Some(Op::RequestPut(r)) => put_cost(r),

@@ -464,6 +464,7 @@ pub async fn run_txn(
     }
     check_quota(member, store::quota::txn_cost(request), auth_info, |permission| permission.txn(request))
         .await?;
+    call.check_space_for_older_members(request).await?;
     let reads = |scope| store::txn::possible_reads(request, scope);
     call.check_reads_of_write(reads, auth_info, |permission| permission.txn(request)).await?;
     call.check_for_older_members(auth_info, |permission| permission.txn(request)).await?;

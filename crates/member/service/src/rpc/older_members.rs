@@ -1,10 +1,10 @@
-//! Keeps a request that this member would refuse out of the log, while Go etcd 3.5 or 3.6 may be in the cluster.
+//! Keeps a request that this member would refuse out of the log, while an older Go etcd may be in the cluster.
 //!
 //! Those releases execute some such entries. They check less of a txn, skip the gets of another member's client, and
 //! 3.5 checks no permissions during NOSPACE.
 
 use engine::AuthInfo;
-use engine::status::{OrStatus, Status};
+use engine::status::{self, OrStatus, Status};
 use proto::etcdserverpb as pb;
 use store::ApplyError;
 use store::permission::PermissionCheck;
@@ -25,6 +25,17 @@ impl Call {
         // This member may not have applied the latest permissions.
         Box::pin(self.member.linearize()).await?;
         store.check(auth_info.identity(), check).or_status()
+    }
+
+    /// Refuses nested puts during NOSPACE, which Go etcd executes before 3.5.33, 3.6.14 and 3.7.1.
+    pub(super) async fn check_space_for_older_members(&self, request: &pb::TxnRequest) -> Result<(), Status> {
+        let is_full = || self.member.store().alarms().is_active(pb::AlarmType::Nospace);
+        if !store::quota::has_only_nested_puts(request) || !is_full() {
+            return Ok(());
+        }
+        // The alarm may have been cleared.
+        Box::pin(self.member.linearize()).await?;
+        if is_full() { Err(status::NO_SPACE) } else { Ok(()) }
     }
 
     /// Refuses a txn that would read a compacted or future revision.
