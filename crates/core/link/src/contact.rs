@@ -149,6 +149,11 @@ impl Contact {
         now.saturating_sub(self.heard_at)
     }
 
+    /// Returns whether a stream is open, and comes from Go etcd.
+    pub fn is_go(&self) -> bool {
+        self.streams > 0 && !self.is_balsa()
+    }
+
     pub(crate) fn is_balsa(&self) -> bool {
         !self.incarnation.is_empty()
     }

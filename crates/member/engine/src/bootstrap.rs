@@ -3,7 +3,7 @@
 
 pub mod discovery;
 mod dns;
-mod emulation;
+pub(crate) mod emulation;
 mod env;
 pub mod join;
 pub mod moved;

@@ -267,6 +267,7 @@ impl Life {
             self.failure.spawn_task(engine.waiters().clone().sweep(engine.request_timeout()));
             self.failure.spawn_task(ReadRounds::run(engine.clone()));
             self.failure.spawn_task(task::version::run(engine.clone()));
+            self.failure.spawn_task(task::releases::run(engine.clone()));
             self.failure.spawn_task(task::advance::run(engine.clone()));
             self.failure.spawn_task(task::certificates::run(engine.clone()));
             self.features.iter().for_each(|feature| self.failure.spawn_task(feature.clone().run()));
@@ -374,11 +375,10 @@ impl Life {
     fn serve_metrics(&self, services: &Services, metrics: Vec<BoundListener>) {
         for BoundListener { listener, security } in metrics {
             log::info!("serving metrics", "address" = listener.address());
-            self.standby.hand_over(
-                listener,
-                &self.client_server,
-                Service { security, ..services.metrics.clone() },
-            );
+            let service = Service { security, ..services.metrics.clone() };
+            self.standby.hand_over(&listener, &self.client_server, &service);
+            // Probes must get through while clients hold all their connections.
+            self.client_server.listen_with_reserve(listener, service);
         }
     }
 
@@ -401,7 +401,9 @@ impl Life {
             if !matches!(security, Security::Plain) {
                 log::info!("serving client traffic securely", "traffic" = traffic, "address" = address);
             }
-            self.standby.hand_over(listener, &self.client_server, Service { security, ..service });
+            let service = Service { security, ..service };
+            self.standby.hand_over(&listener, &self.client_server, &service);
+            self.client_server.listen(listener, service);
         }
     }
 

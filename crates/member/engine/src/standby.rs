@@ -128,14 +128,13 @@ impl Standby {
         std::future::pending().await
     }
 
-    /// Lets `server` serve `listener`, including the gRPC clients that have connected so far.
-    pub(crate) fn hand_over(&self, listener: Listener, server: &Server, service: Service) {
+    /// Stops answering at `listener`, and passes the gRPC clients that have connected so far to `server`.
+    pub(crate) fn hand_over(&self, listener: &Listener, server: &Server, service: &Service) {
         let mut pending = self.pending.lock();
         if let Some(at) = pending.iter().position(|(address, _)| *address == listener.address()) {
             let (_, sender) = pending.remove(at);
             let _ = sender.send(server.intake(service.clone()));
         }
-        server.listen(listener, service);
     }
 }
 

@@ -24,6 +24,9 @@ use super::{linger, single_stream};
 
 /// Capacity of the queue of accepted sockets of an event loop. While the queue is full, the listener does not accept.
 const ACCEPTED_MAX: usize = 256;
+/// The limits of [`Server::listen_with_reserve`], which suffice for probes and scrapes.
+const RESERVE_CONNECTIONS: usize = 8;
+const RESERVE_BYTES: usize = 32 << 20;
 /// Time for open connections to complete their requests after a shutdown was requested.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -134,11 +137,32 @@ impl Server {
 
     /// Starts to accept connections on `listener`. Must be called inside a runtime.
     pub fn listen(&self, listener: Listener, service: Service) {
+        self.accept(listener, service, None);
+    }
+
+    /// Like [`Server::listen`], with a few further connections for the time in which the limit is reached.
+    pub fn listen_with_reserve(&self, listener: Listener, service: Service) {
+        let reserve = ConnectionTracker::new(RESERVE_CONNECTIONS, RESERVE_BYTES, Arc::default());
+        self.accept(listener, service, Some(reserve.clone()));
+        let mut stop = self.stop.clone();
+        tokio::spawn(async move {
+            tokio::select! {
+                () = reserve.clone().guard_memory() => {}
+                _ = stop.wait_for(|stop| *stop) => reserve.stop(),
+            }
+        });
+    }
+
+    fn accept(&self, listener: Listener, service: Service, reserve: Option<Arc<ConnectionTracker>>) {
         let (loops, tracker, mut stop) = (self.loops.clone(), self.tracker.clone(), self.stop.clone());
         // Each listener may accept one connection above the limit, which then waits until another one is closed.
-        let accept = async move || match listener.accept().await {
-            Ok(socket) => Ok((socket, tracker.admit().await)),
-            Err(error) => Err(error),
+        let accept = async move || {
+            let socket = listener.accept().await?;
+            let handle = match tracker.try_admit() {
+                Some(handle) => handle,
+                None => reserve.as_ref().unwrap_or(&tracker).admit().await,
+            };
+            std::io::Result::Ok((socket, handle))
         };
         tokio::spawn(async move {
             let mut failures = 0_u64;

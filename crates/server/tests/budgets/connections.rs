@@ -144,6 +144,33 @@ async fn idle_connections_are_closed_for_new_ones_and_leave_descriptors_for_file
 }
 
 #[test]
+fn metrics_port_answers_while_watches_hold_all_connections() {
+    const LIMIT: usize = 200;
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let metrics = free_port();
+    let flag = format!("--listen-metrics-urls=http://127.0.0.1:{metrics}");
+    let (_data, member) = start(&with_descriptors(dir.path(), LIMIT as u32), &[&flag]);
+    let body = r#"{"create_request":{"key":"aw=="}}"#;
+    let request =
+        format!("POST /v3/watch HTTP/1.1\r\nHost: m\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+
+    // A watch that gets no response shows that the limit is reached.
+    let mut watches = Vec::new();
+    let is_full = (0..LIMIT).any(|_| {
+        let mut watch = TcpStream::connect(("127.0.0.1", member.ports.client)).expect("connect");
+        watch.set_read_timeout(Some(Duration::from_secs(2))).expect("a timeout");
+        watch.write_all(request.as_bytes()).expect("a write");
+        let is_answered = watch.read(&mut [0]).is_ok_and(|len| len == 1);
+        watches.push(watch);
+        !is_answered && watches.len() > 30
+    });
+    assert!(is_full);
+    for _ in 0..20 {
+        assert!(http_get(metrics, "/livez").is_some());
+    }
+}
+
+#[test]
 fn start_fails_if_the_limit_on_open_files_leaves_none_for_connections() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let binary = with_descriptors(dir.path(), 100);

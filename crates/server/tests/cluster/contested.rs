@@ -106,6 +106,27 @@ fn txn_that_balsa_refuses_is_not_executed_by_go() {
 
 #[test]
 #[ignore = "external: Go etcd"]
+fn nested_put_that_balsa_refuses_for_lack_of_space_is_not_executed_by_go() {
+    let cluster = start();
+    client_runtime().block_on(async {
+        let member = Connection::open(cluster.members[0].ports.client).await;
+        let login = pb::AuthenticateRequest { name: "root".into(), password: "p".into() };
+        let login =
+            member.unary::<pb::AuthenticateResponse>("/etcdserverpb.Auth/Authenticate", None, &login).await;
+        let nospace = pb::AlarmRequest { action: 1, member_id: 7, alarm: 1 };
+        let token = login.expect("a token").token;
+        let raised =
+            member.unary::<pb::AlarmResponse>("/etcdserverpb.Maintenance/Alarm", Some(&token), &nospace);
+        raised.await.expect("an alarm");
+    });
+
+    let refused = send(&cluster, BALSA, &txn(Op::RequestTxn(put("k", false))));
+    assert_eq!(refused, Err("etcdserver: mvcc: database space exceeded".to_owned()));
+    assert_eq!([0, BALSA].map(|at| keys(&cluster, at)), ["", ""]);
+}
+
+#[test]
+#[ignore = "external: Go etcd"]
 fn balsa_executes_what_the_emulated_release_executes_also_after_a_crash_without_the_flag() {
     let mut cluster = start();
     assert_eq!(send(&cluster, 0, &put("k", true)), Ok(()));
@@ -146,7 +167,11 @@ fn wrong_release_stops_a_switch_and_a_new_voter_but_no_member_that_has_run() {
 
     cluster.stop(1);
     switch(&mut cluster, 1, "3.5.33");
+    cluster.members[1].log = cluster.dir.path().join("wrong-release.log");
     cluster.restart(1);
+    let warning = cluster.wait_log(1, "--emulated-version=3.5.1,");
+    assert_eq!(warning.matches("could diverge").count(), 1, "only member 0 runs Go etcd");
+    assert!(!cluster.log(BALSA).contains("could diverge"));
     assert_eq!(send(&cluster, 0, &put("k", true)), Ok(()));
     cluster.wait_log(1, "refused a transaction that Go etcd before 3.5.30");
     assert!(cluster.is_running(1));

@@ -92,7 +92,8 @@ async fn requires_login(url: &str, dialer: &Dialer) -> Option<bool> {
     (is_refused || response.status().is_success()).then_some(is_refused)
 }
 
-fn advice(release: Release) -> String {
+/// Tells the operator to emulate `release`.
+pub fn advice(release: Release) -> String {
     let value = release.emulated_version();
     format!(
         "the other members check transactions as etcd {release} does, so with authentication this member could diverge: \

@@ -237,6 +237,11 @@ impl Peer {
         Some(self.start + since)
     }
 
+    /// Like [`Peer::active_since`], if the member runs Go etcd.
+    pub fn go_active_since(&self) -> Option<Instant> {
+        self.active_since().filter(|_| self.link.lock().contact.is_go())
+    }
+
     /// Records that the member was reached.
     pub(super) fn mark_active(&self) {
         self.observe(&"", Contact::succeeded);

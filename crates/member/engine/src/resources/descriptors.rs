@@ -4,7 +4,7 @@ use rustix::process::{Resource, getrlimit};
 
 use logging as log;
 
-/// Descriptors reserved for files, listeners and outgoing connections, as in etcd.
+/// Descriptors reserved for files, listeners and outgoing connections, as in etcd. The metrics ports may take a few.
 const RESERVED: u64 = 150;
 /// Upper limit on connections to peer listeners. Each other member needs about ten.
 const PEER_CONNECTIONS_MAX: u64 = 1024;

@@ -6,6 +6,7 @@ pub mod compact;
 pub mod flags;
 pub mod lease;
 pub mod publish;
+pub mod releases;
 pub(crate) mod root_user;
 pub mod version;
 
