@@ -97,6 +97,7 @@ pub fn find(report: &Report) -> Vec<Finding> {
         faults::find,
         failed_requests,
         alarms,
+        |report| Vec::from_iter(permissions::difference(report)),
         damaged_values,
         damage,
         backup,
@@ -117,6 +118,7 @@ pub fn find(report: &Report) -> Vec<Finding> {
         clocks,
         not_started,
         permissions::find,
+        permissions::unstable_roles,
         root_password::find,
         v2_api::find,
         versions,
@@ -437,6 +439,7 @@ fn hashes(report: &Report) -> Vec<Finding> {
     let has_verdict = responding(report).any(|(_, responses)| {
         responses.status.errors.iter().any(|error| [DAMAGED, DISPUTED].contains(&error.as_str()))
     });
+    let are_checks_different = report.compatibility.are_checks_different();
     let different = groups.into_values().filter(|hashes| hashes.len() > 1).map(|hashes| {
         let has_majority = hashes.values().any(|names| names.len() >= majority);
         let hashes: Vec<String> =
@@ -444,6 +447,11 @@ fn hashes(report: &Report) -> Vec<Finding> {
         let problem =
             format!("The data up to revision {} differs: {}.", report.hash_revision, hashes.join(" and "));
         let advice = match has_majority {
+            _ if are_checks_different => {
+                "The members check transactions differently, so do not go by the majority: it may have executed a write \
+                 that was refused. Correct the emulated version first. Then choose the right data with \
+                 `etcdctl endpoint hashkv --cluster --explain`, and replace the other members."
+            }
             true if has_verdict => "The majority may share one damaged copy, so do not go by it. Follow the advice for the damaged or disputed members.",
             true => {
                 "Keep a copy of each database. `etcdctl endpoint hashkv --cluster --explain` shows what differs. Then \

@@ -2,11 +2,15 @@
 use client::Client;
 use futures_util::future::join_all;
 use golang::{Release, TxnChecks};
-use proto::etcdserverpb::AuthStatusRequest;
+use proto::authpb::Permission;
+use proto::etcdserverpb::{AuthRoleGetRequest, AuthRoleListRequest, AuthStatusRequest};
 use serde_json::Value;
 
 use crate::collect::{MemberReport, MemberResponses, Report};
 use crate::error::QueryError;
+
+/// Each role takes a request.
+const ROLES_MAX: usize = 500;
 
 #[derive(Default)]
 pub struct Compatibility {
@@ -14,6 +18,16 @@ pub struct Compatibility {
     pub members: Vec<MemberRelease>,
     /// Only queried if a member lacks permission checks.
     pub is_auth_enabled: bool,
+    /// The roles whose permissions Go etcd may order otherwise than Balsa. Only queried beside Go members.
+    pub unstable_roles: Vec<String>,
+}
+
+impl Compatibility {
+    /// Returns whether a transaction can have different results on the members.
+    pub(crate) fn are_checks_different(&self) -> bool {
+        let differ = |pair: &[MemberRelease]| pair[0].release.txn_checks() != pair[1].release.txn_checks();
+        self.is_auth_enabled && self.members.windows(2).any(differ)
+    }
 }
 
 pub struct MemberRelease {
@@ -55,7 +69,35 @@ pub(crate) async fn collect(client: &Client, report: &Report) -> Compatibility {
     let members = join_all(report.members.iter().map(|member| query_member(client, member))).await;
     let members = Vec::from_iter(members.into_iter().flatten());
     let lacks_checks = members.iter().any(MemberRelease::lacks_checks);
-    Compatibility { members, is_auth_enabled: lacks_checks && is_auth_enabled(client, report).await }
+    let has_go = members.iter().any(|member| member.is_go);
+    let mut compatibility = Compatibility { members, ..Compatibility::default() };
+
+    // Without a quorum, the requests would wait for their timeout.
+    let member = report.members.iter().find(|member| member.responses.as_ref().is_ok_and(has_quorum));
+    let Some(member) = member else { return compatibility };
+    let client = client.for_endpoint(&member.endpoint);
+    compatibility.is_auth_enabled = lacks_checks && is_auth_enabled(&client).await;
+    if has_go {
+        compatibility.unstable_roles = unstable_roles(&client).await.unwrap_or_default();
+    }
+    compatibility
+}
+
+/// Only root may read the roles.
+async fn unstable_roles(client: &Client) -> Result<Vec<String>, client::Error> {
+    let mut found = Vec::new();
+    for role in client.role_list(AuthRoleListRequest {}).await?.roles.into_iter().take(ROLES_MAX) {
+        let permissions = client.role_get(AuthRoleGetRequest { role: role.clone() }).await?.perm;
+        if has_unstable_order(&permissions) {
+            found.push(role);
+        }
+    }
+    Ok(found)
+}
+
+/// Go sorts the permissions by their first key, and keeps the order of equal ones only in a short list.
+fn has_unstable_order(permissions: &[Permission]) -> bool {
+    permissions.len() > 12 && permissions.windows(2).any(|pair| pair[0].key == pair[1].key)
 }
 
 async fn query_member(client: &Client, member: &MemberReport) -> Option<MemberRelease> {
@@ -79,11 +121,7 @@ async fn query_member(client: &Client, member: &MemberReport) -> Option<MemberRe
     Some(MemberRelease { name: member.name.clone(), is_go, release, v2_api })
 }
 
-async fn is_auth_enabled(client: &Client, report: &Report) -> bool {
-    // Without a quorum, the request would wait for its timeout.
-    let member = report.members.iter().find(|member| member.responses.as_ref().is_ok_and(has_quorum));
-    let Some(member) = member else { return false };
-    let client = client.for_endpoint(&member.endpoint);
+async fn is_auth_enabled(client: &Client) -> bool {
     match client.auth_status(AuthStatusRequest {}).await {
         Ok(status) => status.enabled,
         Err(error) => QueryError::from(error).is_denial(),
@@ -97,6 +135,15 @@ fn has_quorum(responses: &MemberResponses) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn order_is_unstable_from_13_permissions_with_equal_starts() {
+        let is_unstable = |keys: &str| {
+            let permission = |key| Permission { key: vec![key].into(), ..Default::default() };
+            has_unstable_order(&Vec::from_iter(keys.bytes().map(permission)))
+        };
+        assert_eq!(["aabcdefghijk", "aabcdefghijkl", "abcdefghijklm"].map(is_unstable), [false, true, false]);
+    }
 
     #[test]
     fn listing_shows_whether_the_v2_api_is_enabled_and_has_keys() {

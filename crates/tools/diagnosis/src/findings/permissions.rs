@@ -2,9 +2,8 @@
 //! the setting with which all members apply transactions alike.
 use golang::Release;
 
-use super::{Finding, Note, Warning, finding};
+use super::{Critical, Finding, Note, Warning, finding};
 use crate::collect::Report;
-use crate::switch::MemberRelease;
 
 const PROBLEM: &str = "Authentication is enabled, and this release of Go etcd permits calls that Balsa and newer releases \
     refuse, such as listing the members without a login. From 3.5.28 and 3.6.9 on, that concerns only transactions.";
@@ -13,18 +12,29 @@ const ADVICE: &str = "Check your clients before a switch or an upgrade. Patroni 
     and changing alarms need the role root. See \"Stricter permissions\" in docs/switching.md.";
 
 pub(super) fn find(report: &Report) -> Vec<Finding> {
-    let all = Vec::from_iter(&report.compatibility.members);
-    let go = Vec::from_iter(all.iter().copied().filter(|member| member.is_go));
-    let lax_release = go.iter().filter(|member| member.lacks_checks()).map(|member| member.release).min();
+    let go = report.compatibility.members.iter().filter(|member| member.is_go);
+    let lax_release = go.filter(|member| member.lacks_checks()).map(|member| member.release).min();
     if !report.compatibility.is_auth_enabled {
         return Vec::from_iter(lax_release.map(emulation));
     }
 
-    let mut found = Vec::from_iter(difference(&all, &go).or_else(|| lax_release.map(emulation)));
+    let mut found = Vec::from_iter(lax_release.filter(|_| difference(report).is_none()).map(emulation));
     if lax_release.is_some() {
         found.push(finding(Warning, PROBLEM, ADVICE));
     }
     found
+}
+
+pub(super) fn unstable_roles(report: &Report) -> Vec<Finding> {
+    let describe = |role: &String| {
+        let problem = format!(
+            "The role {} has more than 12 permissions, and some begin at the same key. A further grant to it can have \
+             different results on Go and Balsa members.",
+            golang::quote(role.as_bytes())
+        );
+        finding(Note, problem, "While the cluster is mixed, put new permissions into another role.")
+    };
+    Vec::from_iter(report.compatibility.unstable_roles.iter().map(describe))
 }
 
 fn setting(release: Release) -> String {
@@ -42,16 +52,18 @@ fn emulation(release: Release) -> Finding {
     finding(Note, problem, advice)
 }
 
-/// Returns a finding if members apply transactions with different checks.
-fn difference(all: &[&MemberRelease], go: &[&MemberRelease]) -> Option<Finding> {
+/// Returns a finding if members apply transactions with different checks. It is critical once their data differs.
+pub(super) fn difference(report: &Report) -> Option<Finding> {
+    if !report.compatibility.are_checks_different() {
+        return None;
+    }
+    let all = &report.compatibility.members;
+    let go = all.iter().filter(|member| member.is_go);
     // Go members have no setting for their checks, so Balsa members follow them.
-    let oldest_go = go.iter().map(|member| member.release).min();
+    let oldest_go = go.map(|member| member.release).min();
     let target = oldest_go.or_else(|| all.iter().map(|member| member.release).max())?;
     let differing =
         Vec::from_iter(all.iter().filter(|member| member.release.txn_checks() != target.txn_checks()));
-    if differing.is_empty() {
-        return None;
-    }
 
     let list =
         Vec::from_iter(all.iter().map(|member| format!("{} ({})", member.name, member.release))).join(", ");
@@ -65,5 +77,6 @@ fn difference(all: &[&MemberRelease], go: &[&MemberRelease]) -> Option<Finding> 
         format!("Restart {names} with {}, one member at a time.", setting(target))
     };
     let advice = remedy + " Then compare the data with `etcdctl endpoint hashkv --cluster --explain`.";
-    Some(finding(Warning, problem, advice))
+    let severity = if super::hashes(report).is_empty() { Warning } else { Critical };
+    Some(finding(severity, problem, advice))
 }

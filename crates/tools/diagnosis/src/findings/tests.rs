@@ -438,7 +438,10 @@ fn release_of(name: &str, version: &str) -> MemberRelease {
 fn advice_names_the_setting_with_which_all_members_check_alike() {
     let advice = |is_auth_enabled: bool, members: [(&str, &str); 2]| -> String {
         let members = Vec::from(members.map(|(name, version)| release_of(name, version)));
-        let report = Report { compatibility: Compatibility { members, is_auth_enabled }, ..healthy_report() };
+        let report = Report {
+            compatibility: Compatibility { members, is_auth_enabled, ..Default::default() },
+            ..healthy_report()
+        };
         find(&report).into_iter().map(|finding| finding.advice).collect()
     };
     let old = ("go", "3.5.16");
@@ -459,4 +462,18 @@ fn use_of_the_v2_api_is_found() {
     };
     assert_eq!(found(V2Api::HasKeys), "Warning: Members have keys of the v2 API: go.\n");
     assert_eq!(found(V2Api::Enabled), "Note: Members serve the v2 API: go.\n");
+}
+
+#[test]
+fn different_checks_come_before_any_advice_by_majority() {
+    let members = vec![release_of("go", "3.5.33"), release_of("m2", "3.5.16")];
+    let compatibility = Compatibility { members, is_auth_enabled: true, ..Default::default() };
+    let mut report = Report { compatibility, ..healthy_report() };
+    for (member, hash) in report.members.iter_mut().zip([1, 2, 2]) {
+        let hash = proto::etcdserverpb::HashKvResponse { hash, ..Default::default() };
+        member.responses.as_mut().unwrap().hash = Some(Ok(hash));
+    }
+    let found = find(&report);
+    assert!(found[0].advice.starts_with("Restart m2 with `--emulated-version=3.5.33`"), "{found:?}");
+    assert!(found[1].advice.contains("do not go by the majority"), "{found:?}");
 }
