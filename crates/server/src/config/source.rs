@@ -174,7 +174,9 @@ impl Parsed {
                     "--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8.".to_string()
                 }
                 ("v2-deprecation", _) => {
-                    "--v2-deprecation is deprecated and scheduled for removal in v3.8.".to_string()
+                    "--v2-deprecation is deprecated and scheduled for removal in v3.8. The default value is enforced, \
+                     ignoring user input. The one exception is that write-only-drop-data and later stages drop v2 keys."
+                        .to_string()
                 }
                 (_, Some(Status::Old(new_name))) => format!(
                     "--{name} is deprecated in 3.6 and was decommissioned in 3.7; it is still accepted here. Use '{new_name}' instead."
