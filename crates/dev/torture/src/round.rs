@@ -58,17 +58,15 @@ pub fn run(options: &Options) -> Result<bool> {
     let record = Mutex::new(Record::default());
     record.lock().acknowledged.extend(machines.cluster.old_keys.clone());
     let members = Members::new(machines, options, &clients, &record);
-    let result = Round { members, clients: &clients, record: &record }.run(options.row(), episodes, &mut rng);
+    let round = Round { members, clients: &clients, record: &record, has_backup: etcdutl.is_some() };
+    let result = round.run(options.row(), episodes, &mut rng);
 
     let mut record = record.into_inner();
     record.violations.extend(result.err().map(|error| error.to_string()));
     record.check();
     if let Some(etcdutl) = &etcdutl {
         let verified = backup(etcdutl, &["verify", &format!("file://{DIR}/backup"), "--key-file=backup.key"]);
-        // The members may be killed before a new timeline has its base. Any damage gives another error.
-        let unfinished = "Error: a restore of the latest state fails: the newest timeline has no usable base";
-        let failure = verified.err().map(|error| error.to_string());
-        record.violations.extend(failure.filter(|text| !text.contains(unfinished)));
+        record.violations.extend(verified.err().map(|error| error.to_string()));
         let limit_bytes = memory_limit_bytes(&lived);
         if record.memory_max_bytes > limit_bytes {
             record.violations.push(format!("a member exceeded --memory-limit-bytes={limit_bytes}"));
@@ -76,6 +74,17 @@ pub fn run(options: &Options) -> Result<bool> {
     }
     report::write(&record, options, &out)?;
     Ok(record.violations.is_empty())
+}
+
+/// Fails until the newest timeline of the backup in `store` has a base. Without one, `verify` rightly fails.
+pub fn check_newest_base(store: &Path) -> Result {
+    let timelines = std::fs::read_dir(store.join("timelines"))?.flatten().map(|entry| entry.file_name());
+    let newest = timelines.max().ok_or("it has no timeline")?;
+    let mut bases = std::fs::read_dir(store.join(&newest).join("bases"))?.flatten();
+    match bases.any(|base| !base.file_name().as_encoded_bytes().starts_with(b".")) {
+        true => Ok(()),
+        false => Err(format!("timeline {} has no base", newest.display()).into()),
+    }
 }
 
 fn backup(etcdutl: &Path, args: &[&str]) -> Result<String> {
@@ -97,6 +106,7 @@ struct Round<'a> {
     members: Members<'a>,
     clients: &'a Clients,
     record: &'a Mutex<Record>,
+    has_backup: bool,
 }
 
 impl<'a> Round<'a> {
@@ -116,7 +126,13 @@ impl<'a> Round<'a> {
                 count => Err(format!("{count} of their keys remain").into()),
             }
         })?;
-        self.check_values()
+        self.check_values()?;
+        if self.has_backup {
+            self.eventually("the backup did not begin", |_| {
+                check_newest_base(&Path::new(DIR).join("backup"))
+            })?;
+        }
+        Ok(())
     }
 
     fn torture(&mut self, episodes: Vec<Episode>, rng: &mut Rng) -> Result {

@@ -41,7 +41,7 @@ pub fn run(options: &Options, acts: &[String]) -> Result<bool> {
         println!("{name}: {}", if problems.is_empty() { "passed".into() } else { problems.join("\n  ") });
         failed.extend((!problems.is_empty()).then_some(name));
     }
-    site.shell("verify").until("etcdutl backup verify file://$PWD/share/etcd --key-file=backup.key")?;
+    site.verify_backup()?;
     println!(
         "passed: {} of {}; logs and transcripts: {}",
         names.len() - failed.len(),

@@ -88,6 +88,19 @@ impl Site {
         super::bystanders::work()
     }
 
+    /// Waits for the base that follows a restore, and verifies the backup once.
+    pub fn verify_backup(&self) -> Result {
+        let start = Instant::now();
+        while round::check_newest_base(&Path::new(DIR).join("share/etcd")).is_err()
+            && start.elapsed() < PATIENCE
+        {
+            std::thread::sleep(Duration::from_secs(1));
+        }
+        self.shell("verify")
+            .run("etcdutl backup verify file://$PWD/share/etcd --key-file=backup.key")
+            .map(drop)
+    }
+
     /// Fails if the supervisor has hidden an exit of a member. In an outage, members may exit, but not by a panic.
     pub fn check_exits(&self, is_outage: bool) -> Result {
         let mut problems = Vec::new();

@@ -4,8 +4,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 pub const SERVERS: [&str; 3] = ["this build", "last release", "Go etcd"];
-/// A cell fails if this build is worse than the same server in this many runs out of as many.
-const RUNS: usize = 3;
+/// A cell has at most three runs, and is decided as soon as this many agree.
+const MAJORITY: usize = 2;
 /// What another election, a retry and a busy machine can add to a gap.
 const NOISE_MS: u64 = 3000;
 
@@ -61,12 +61,12 @@ impl fmt::Display for Outcome {
 }
 
 pub fn verdict(runs: &[Run]) -> Verdict {
-    let is_always_better = |other: &usize| runs.iter().all(|run| run[0].is_worse_than(run[*other]));
-    match (1..SERVERS.len()).find(is_always_better) {
-        None => Verdict::Passed,
-        Some(_) if runs.len() < RUNS => Verdict::Undecided,
-        Some(other) => Verdict::WorseThan(SERVERS[other]),
+    let worse_runs = |other: usize| runs.iter().filter(|run| run[0].is_worse_than(run[other])).count();
+    if let Some(other) = (1..SERVERS.len()).find(|other| worse_runs(*other) >= MAJORITY) {
+        return Verdict::WorseThan(SERVERS[other]);
     }
+    let has_passed = (1..SERVERS.len()).all(|other| runs.len() - worse_runs(other) >= MAJORITY);
+    if has_passed { Verdict::Passed } else { Verdict::Undecided }
 }
 
 #[cfg(test)]
@@ -84,28 +84,34 @@ mod tests {
     }
 
     #[test]
-    fn cell_fails_only_after_three_worse_runs_out_of_three() {
+    fn majority_of_three_runs_decides() {
         for (worse, better_server) in [
             ([gap(5), gap(1), gap(5)], "last release"),
             ([Stuck, gap(50), Exited], "last release"),
             ([Exited, Exited, gap(50)], "Go etcd"),
         ] {
-            assert_eq!(verdict(&[worse; 2]), Verdict::Undecided);
-            assert_eq!(verdict(&[worse; 3]), Verdict::WorseThan(better_server));
-            assert_eq!(verdict(&[worse, worse, [gap(1); 3]]), Verdict::Passed);
+            let good = [gap(1); 3];
+            assert_eq!(verdict(&[good]), Verdict::Undecided);
+            assert_eq!(verdict(&[good, worse]), Verdict::Undecided);
+            assert_eq!(verdict(&[worse; 2]), Verdict::WorseThan(better_server));
+            assert_eq!(verdict(&[good, worse, worse]), Verdict::WorseThan(better_server));
+            assert_eq!(verdict(&[good, worse, good]), Verdict::Passed);
         }
     }
 
     #[test]
-    fn cell_that_is_not_clearly_worse_passes_at_once() {
+    fn cell_that_is_not_clearly_worse_passes() {
         for run in [[gap(4), gap(1), gap(1)], [gap(53), gap(40), Exited], [Exited, Stuck, Exited]] {
-            assert_eq!(verdict(&[run]), Verdict::Passed);
+            assert_eq!(verdict(&[run; 2]), Verdict::Passed);
         }
     }
 
     #[test]
     fn losses_against_different_servers_do_not_add_up() {
-        assert_eq!(verdict(&[[Exited, gap(1), Exited], [Exited, Exited, gap(1)]]), Verdict::Passed);
+        assert_eq!(
+            verdict(&[[Exited, gap(1), Exited], [Exited, Exited, gap(1)], [Exited; 3]]),
+            Verdict::Passed
+        );
     }
 
     #[test]
