@@ -12,4 +12,5 @@ mod http;
 mod kubernetes;
 mod metrics;
 mod permissions;
+mod random;
 mod start_combinations;
