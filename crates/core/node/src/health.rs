@@ -126,9 +126,9 @@ impl Health {
         self.probe.is_some_and(|probe| probe.index.is_some()) && self.progress.ticks >= self.limits.timeout
     }
 
-    /// Returns whether entries have waited for their commit for an election timeout.
+    /// Returns whether this member has led for an election timeout without committing its entries.
     pub(crate) fn lacks_quorum(&self) -> bool {
-        self.stalls.quorum.ticks >= self.limits.timeout
+        self.stalls.own_quorum.ticks >= self.limits.timeout
     }
 
     /// Records the read index of the probe, if it is among `states`.

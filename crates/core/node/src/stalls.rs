@@ -1,7 +1,7 @@
 //! Measures for how long the stages after the node have had work without completing any. This covers every way in which
 //! a disk can hang, whichever system call it happens in.
 
-use raft::Raft;
+use raft::{Raft, Role};
 
 /// A stage whose progress the node watches.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -58,6 +58,8 @@ pub(crate) struct Stalls {
     pub(crate) reads_ended: u64,
     /// Runs while the log has uncommitted entries, until any is committed.
     pub(crate) quorum: Timer,
+    /// Like `quorum`, but only while this member leads. The time before its election says nothing about its followers.
+    pub(crate) own_quorum: Timer,
     /// See [`crate::Input::Committing`].
     pub(crate) running_commit: Option<u64>,
 }
@@ -68,7 +70,9 @@ impl Stalls {
         self.log.tick(raft.pending_writes().next());
         self.apply.tick(self.apply.position.into_iter().chain([due]).find(|target| *target > applied));
         self.apply_halt.tick((applied < due).then_some(applied));
-        self.quorum.tick((raft.committed() < raft.last_index()).then_some(raft.committed().0));
+        let awaited = (raft.committed() < raft.last_index()).then_some(raft.committed().0);
+        self.quorum.tick(awaited);
+        self.own_quorum.tick(awaited.filter(|_| raft.soft_state().role == Role::Leader));
         self.commit.tick(self.running_commit);
         let is_reading =
             self.reads_ended < self.reads_begun && !raft.has_mutation(raft::Mutation::HungLogReadIgnored);
