@@ -37,8 +37,8 @@ pub(crate) fn open<'a>(
         observer(Event::Comparing(base.number));
         let rebuilt = match rebuild(archive, span, base, scratch, observer) {
             // The database may once have been much larger than the one that is wanted.
-            Err(Error::Scratch(_)) if digest.is_ok() => {
-                observer(Event::SkippedComparison(base.number));
+            Err(error @ Error::Scratch(_)) if digest.is_ok() => {
+                observer(Event::SkippedComparison(&error, base.number));
                 None
             }
             rebuilt => rebuilt?,

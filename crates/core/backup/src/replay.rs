@@ -48,8 +48,8 @@ pub enum Event<'a> {
     SkippedBase(&'a Error),
     /// The base with this number is about to be compared with the replay of an older one.
     Comparing(u64),
-    /// The disk has no room for the comparison of the base with this number.
-    SkippedComparison(u64),
+    /// The local disk has this problem, usually no room, so the base with this number is not compared.
+    SkippedComparison(&'a Error, u64),
     /// A base has this problem, so the older base with this number and its log take its place.
     ReplacedBase(&'a Error, u64),
     /// A base has this problem, but no older one can take its place.

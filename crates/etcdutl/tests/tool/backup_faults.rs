@@ -339,7 +339,7 @@ fn restore_needs_no_room_for_an_older_and_larger_database() {
     export.args(["backup", "export", &url(dir)]).arg(small.join("s.db"));
     let output = process::output(export.arg("--key-file").arg(dir.join("key")), "").unwrap();
     assert!(
-        output.status.success() && String::from_utf8_lossy(&output.stderr).contains("no room"),
+        output.status.success() && String::from_utf8_lossy(&output.stderr).contains("without that check"),
         "{output:?}"
     );
 }

@@ -195,6 +195,8 @@ fn identify(backend: &Backend, bump: u64) -> Result<(i64, u64), backend::Error> 
             }
         }
     }
+    // A member with the alarm skips puts that one without it applies, so the two must refuse each other.
+    nospace_alarms(backend)?.iter().for_each(|key| hash.update(key));
     let hash = hash.finalize();
     Ok((revision, u64::from_be_bytes(std::array::from_fn(|at| hash[at]))))
 }

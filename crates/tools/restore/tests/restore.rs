@@ -66,6 +66,18 @@ fn restore_of_a_snapshot_keeps_all_alarms_and_other_rescues_drop_nospace() {
 }
 
 #[test]
+fn members_restored_with_and_without_nospace_refuse_each_other() {
+    let origin = |alarms: &[&'static [u8]]| {
+        let dir = tempfile::tempdir().unwrap();
+        let options = prepare(dir.path(), alarms);
+        restore(&options, &mut |_| (), &Cancel::default()).unwrap();
+        wal::origin::read(&OsDisk, &options.data_dir.join("member/wal")).unwrap()
+    };
+    assert!(!wal::origin::differ(&origin(&[]), &origin(&[])));
+    assert!(wal::origin::differ(&origin(&[]), &origin(&[&[0x08, 7, 0x10, 1]])));
+}
+
+#[test]
 fn restore_that_is_canceled_at_any_event_leaves_nothing_and_can_be_repeated() {
     let scratch = tempfile::tempdir().unwrap();
     let dir = scratch.path();

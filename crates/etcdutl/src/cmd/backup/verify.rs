@@ -97,13 +97,16 @@ fn restore_beside_retention(
         let restored = restore_latest(backup, timeline, scratch);
         let is_overtaken = match &restored {
             Ok(_) => false,
+            // Retention can also delete the bases between their listing and their reading.
+            Err(_) if backup.catalog.spans.is_empty() => true,
             Err(error) => backup.catalog.has_retired(backup.archive(), error)?,
         };
         backup.catalog = Catalog::read(backup.archive())?;
         timeline.into_iter().for_each(|timeline| backup.catalog.restrict(timeline));
 
         attempts_left -= 1;
-        if !is_overtaken || attempts_left == 0 {
+        let is_settled = !is_overtaken && !backup.catalog.spans.is_empty();
+        if is_settled || attempts_left == 0 {
             return Ok(restored);
         }
     }

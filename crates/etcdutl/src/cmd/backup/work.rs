@@ -61,11 +61,11 @@ pub fn progress() -> impl FnMut(Event<'_>) {
                 "Checking base {number} against the older log; 'etcdutl backup restore --base={number}' skips this"
             );
         }
-        Event::SkippedComparison(number) => {
+        Event::SkippedComparison(error, number) => {
             bar = None;
             eprintln!(
-                "Warning: this disk has no room for the older states, so base {number} is restored without that check; \
-                 'etcdutl backup verify' makes it in TMPDIR"
+                "Warning: base {number} is restored without that check, which 'etcdutl backup verify' makes in TMPDIR: {}",
+                printable(&error.to_string())
             );
         }
         Event::ReplacedBase(error, number) => {
