@@ -175,7 +175,8 @@ impl Parsed {
                 }
                 ("v2-deprecation", _) => {
                     "--v2-deprecation is deprecated and scheduled for removal in v3.8. The default value is enforced, \
-                     ignoring user input. The one exception is that write-only-drop-data and later stages drop v2 keys."
+                     ignoring user input. The one exception is that write-only-skip-check, write-only-drop-data and gone \
+                     drop v2 keys."
                         .to_string()
                 }
                 (_, Some(Status::Old(new_name))) => format!(

@@ -447,12 +447,12 @@ fn hashes(report: &Report) -> Vec<Finding> {
         let problem =
             format!("The data up to revision {} differs: {}.", report.hash_revision, hashes.join(" and "));
         let advice = match has_majority {
-            _ if are_checks_different => {
-                "The members check transactions differently, so do not go by the majority: it may have executed a write \
-                 that was refused. Correct the emulated version first. Then choose the right data with \
-                 `etcdctl endpoint hashkv --cluster --explain`, and replace the other members."
-            }
             true if has_verdict => "The majority may share one damaged copy, so do not go by it. Follow the advice for the damaged or disputed members.",
+            true if are_checks_different => {
+                "The members check transactions differently, so do not go by the majority, even after that is corrected. \
+                 Keep a copy of each database, and choose the right data with `etcdctl endpoint hashkv --cluster --explain`. \
+                 Then make the checks equal, and replace the other members one at a time."
+            }
             true => {
                 "Keep a copy of each database. `etcdctl endpoint hashkv --cluster --explain` shows what differs. Then \
                  replace the members that differ from the majority, one at a time: stop it, and run `etcdctl member replace`. \

@@ -9,8 +9,8 @@ use serde_json::Value;
 use crate::collect::{MemberReport, MemberResponses, Report};
 use crate::error::QueryError;
 
-/// Each role takes a request.
-const ROLES_MAX: usize = 500;
+/// Reading a role takes an entry of the log.
+const ROLES_MAX: usize = 50;
 
 #[derive(Default)]
 pub struct Compatibility {
@@ -18,7 +18,7 @@ pub struct Compatibility {
     pub members: Vec<MemberRelease>,
     /// Only queried if a member lacks permission checks.
     pub is_auth_enabled: bool,
-    /// The roles whose permissions Go etcd may order otherwise than Balsa. Only queried beside Go members.
+    /// The roles whose permissions Go etcd may order otherwise than Balsa. Only queried in a mixed cluster.
     pub unstable_roles: Vec<String>,
 }
 
@@ -69,7 +69,7 @@ pub(crate) async fn collect(client: &Client, report: &Report) -> Compatibility {
     let members = join_all(report.members.iter().map(|member| query_member(client, member))).await;
     let members = Vec::from_iter(members.into_iter().flatten());
     let lacks_checks = members.iter().any(MemberRelease::lacks_checks);
-    let has_go = members.iter().any(|member| member.is_go);
+    let is_mixed = members.iter().any(|member| member.is_go) && members.iter().any(|member| !member.is_go);
     let mut compatibility = Compatibility { members, ..Compatibility::default() };
 
     // Without a quorum, the requests would wait for their timeout.
@@ -77,7 +77,7 @@ pub(crate) async fn collect(client: &Client, report: &Report) -> Compatibility {
     let Some(member) = member else { return compatibility };
     let client = client.for_endpoint(&member.endpoint);
     compatibility.is_auth_enabled = lacks_checks && is_auth_enabled(&client).await;
-    if has_go {
+    if is_mixed {
         compatibility.unstable_roles = unstable_roles(&client).await.unwrap_or_default();
     }
     compatibility

@@ -36,7 +36,9 @@ pub async fn run(engine: Arc<Engine>) {
 
             let own = engine.store().emulation().latest().map_or(TxnChecks::All, Release::txn_checks);
             if release.txn_checks() != own && warned.insert((id, release)) {
-                log::warning!(advice(release), "remote-peer-id" = hex(id));
+                let text =
+                    advice(release) + "; if the Go members run different releases, first bring them to one";
+                log::warning!(text, "remote-peer-id" = hex(id));
             }
         }
     }

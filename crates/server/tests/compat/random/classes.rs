@@ -82,7 +82,7 @@ pub const KNOWN: &[Class] = &[
         },
     },
     Class {
-        text: "A transaction that deletes all keys from one on, and puts one of them. Go members exit at a later compaction",
+        text: "A transaction that deletes an open-ended range (`--from-key`) and puts a key in it. Go members exit at a later compaction",
         releases: "all",
         affects: |_| true,
         contains: |step, _| {
