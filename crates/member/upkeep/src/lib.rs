@@ -5,6 +5,8 @@ mod backup;
 mod faults;
 mod integrity;
 mod members;
+#[cfg(test)]
+mod outcome_tests;
 mod sender;
 mod space;
 

@@ -15,6 +15,7 @@ mod leases;
 mod members;
 mod members_file;
 mod mixed;
+mod outcomes;
 mod peer_http;
 mod peers;
 mod quotas;

@@ -239,3 +239,35 @@ async fn fetch(
     }
     Ok(repair.check(&Env::new(&config.clone().into(), false), file.finish()?, &agreed.digest)?)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    impl Repairer {
+        pub(crate) fn note_start(&mut self) {
+            self.started();
+        }
+
+        /// Like [`Repairer::run`], if each attempt has this result at once.
+        pub(crate) fn run_with(
+            &mut self,
+            result: Result<(), Obstacle>,
+        ) -> (&'static str, Result<(), StartError>) {
+            if self.step == RecoveryStep::Start {
+                return ("", Ok(()));
+            }
+            while let RecoveryStep::Repair(at_ms) = self.step {
+                if at_ms > 3_600_000 {
+                    return ("retry", Ok(()));
+                }
+                self.step = self.recovery.attempted(at_ms, result);
+            }
+            match (self.step, result) {
+                (RecoveryStep::End, _) => ("try", Err(Fatal::new("", "", self.cause).into())),
+                (_, Ok(())) => ("repair", Ok(())),
+                (_, Err(_)) => ("try", Ok(())),
+            }
+        }
+    }
+}

@@ -189,3 +189,18 @@ async fn recover(config: &Settings, approval: &Approval, lost: &[String]) -> Res
     args.extend(members_file::backup_flags(config));
     members_file::run_rescue(config, args, approval).await
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    impl Supervisor {
+        /// Returns the pending task, with its fault if it is a wait.
+        pub(crate) fn take_task(&self) -> Option<Option<Fault>> {
+            match self.task.send_replace(None)? {
+                Task::Wait(fault, _) => Some(Some(fault)),
+                Task::Restart | Task::Recover(..) => Some(None),
+            }
+        }
+    }
+}

@@ -1,0 +1,223 @@
+//! Fills the table `outcomes.txt` through the deciders.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use engine::bootstrap::{self, Error, StartError};
+use engine::end::{End, Failure, Fatal};
+use membership::rescue::Approval;
+use membership::start::{Action, Fault, Files, Situation, Table};
+use membership::{Answer, Answers, History, List, Report, Running, State};
+use replica::{Cause, DataDirError, Finding, Obstacle};
+use settings::Settings;
+
+use crate::{Repairer, Supervisor};
+
+const FLAGS: [&str; 6] = ["", "R", "B", "RB", "M", "RM"];
+const OTHERS: [&str; 3] = ["alone", "healthy", "down"];
+
+/// How a fault shows.
+#[derive(Clone, Copy)]
+enum Symptom {
+    Start(fn() -> Error),
+    Run(fn() -> End),
+    /// An earlier process has marked the database as damaged.
+    Marker,
+    /// A comparison finds the database damaged, and the others can spare the member.
+    Comparison,
+    /// Only a member with a members file looks for these.
+    Moved,
+    Unmounted,
+}
+
+fn failed(error: &dyn replica::Classify) -> End {
+    let failure = Failure::new(None, None);
+    failure.set("failed", error);
+    End::Failed(failure.get().unwrap().clone())
+}
+
+fn contradicted(finding: Finding) -> End {
+    let failure = Failure::new(None, None);
+    failure.contradict(finding);
+    End::Failed(failure.get().unwrap().clone())
+}
+
+fn full_disk() -> std::io::Error {
+    std::io::ErrorKind::StorageFull.into()
+}
+
+fn newer_version() -> DataDirError {
+    store::Error::UnsupportedStorageVersion(store::Version::V3_7).into()
+}
+
+const CASES: [(&str, Symptom); 21] = [
+    ("start: damaged database", Symptom::Start(|| DataDirError::DamagedDatabase(String::new()).into())),
+    ("start: marked as damaged", Symptom::Marker),
+    ("start: newer version", Symptom::Start(|| newer_version().into())),
+    ("start: damaged log", Symptom::Start(|| DataDirError::DamagedLog(String::new()).into())),
+    ("start: false members", Symptom::Start(|| DataDirError::FalseMembers(String::new()).into())),
+    ("start: unfinished rescue", Symptom::Start(|| DataDirError::Damaged(String::new()).into())),
+    ("start: keys of v2", Symptom::Start(|| DataDirError::V2Keys.into())),
+    ("start: full disk", Symptom::Start(|| DataDirError::Disk(String::new(), full_disk()).into())),
+    ("start: other peer URLs", Symptom::Moved),
+    ("start: volume not mounted", Symptom::Unmounted),
+    ("run: initial check fails", Symptom::Run(|| End::Inconsistent(String::new()))),
+    ("run: comparison fails", Symptom::Comparison),
+    ("run: damaged page", Symptom::Run(|| failed(&backend::Error::Damaged { page: 2, what: "" }))),
+    ("run: failed write", Symptom::Run(|| failed(&full_disk()))),
+    ("run: panic", Symptom::Run(|| End::Failed(Fatal::new("panicked", "", Cause::Other)))),
+    ("run: older copy", Symptom::Run(|| contradicted(Finding::LeaderExpectsEntries))),
+    ("run: leader lacks entries", Symptom::Run(|| contradicted(Finding::OtherHistory))),
+    ("run: old cluster runs", Symptom::Run(|| contradicted(Finding::OldClusterRuns))),
+    ("run: false members", Symptom::Run(|| contradicted(Finding::FalseMembers))),
+    ("run: second cluster", Symptom::Run(|| contradicted(Finding::SecondCluster))),
+    ("run: removed", Symptom::Run(|| End::Removed)),
+];
+
+/// Returns the result of a wait. A healthy leader removes the member if that asks for it.
+fn wait(fault: Fault, repairs: bool, others: &str) -> &'static str {
+    let count = if others == "alone" { 1 } else { 3 };
+    let lines = (1..=count).map(|id| format!("m{id}=http://m{id}:2380\n"));
+    let list = List::parse(String::from_iter(lines).into()).unwrap();
+    let decide = |is_removed: bool| {
+        let answer = |(id, listed): (u64, &membership::Listed)| {
+            let running = Running {
+                cluster: 7,
+                id,
+                leader: 2,
+                log_end: (2, 90),
+                terms: vec![(2, 10)],
+                members: Vec::from_iter((!is_removed).then(|| store::Member { id: 1, ..Default::default() })),
+                removed: Vec::from_iter(is_removed.then_some(1)),
+                ..Running::default()
+            };
+            let (name, list) = (listed.name.clone(), Some(list.to_string()));
+            let report = Report { name, list, state: State::Runs(running), bootstrap: None };
+            let answer =
+                if others == "down" { Answer::Silent(String::new()) } else { Answer::Report(report) };
+            (listed.peer_urls.clone(), answer)
+        };
+        let history = History { id: Some(1), cluster: Some(7), committed: (2, 40), ..History::default() };
+        let situation = Situation {
+            name: "m1".into(),
+            peer_urls: vec!["http://m1:2380".into()],
+            repairs,
+            files: Files::Unusable(fault, history),
+            list: Some(Ok(list.clone())),
+            approval: Some(Ok(Approval::default())),
+            answers: Answers((2..).zip(&list.entries()[1..]).map(answer).collect()),
+            ..Situation::default()
+        };
+        Table::new(membership::HOLD_MS).decide(0, &situation)
+    };
+
+    match decide(fault == Fault::Removed) {
+        Action::Wait(_) => "wait",
+        Action::PreviewSalvage => "offer",
+        Action::SetAside(1) => "replace",
+        Action::AskForReplacement { id: 1, .. } if decide(true) == Action::SetAside(1) => "replace",
+        action => panic!("{action:?}"),
+    }
+}
+
+/// Follows the loops of `member::running`.
+fn outcome(symptom: Symptom, flags: &str, others: &str) -> Vec<&'static str> {
+    let dir = tempfile::tempdir().unwrap();
+    let mut config = Settings::default();
+    config.data_dir = dir.path().display().to_string();
+    config.auto_repair = flags.contains('R');
+    config.auto_bootstrap = flags.contains('B');
+    config.members_file = if flags.contains('M') { "members".into() } else { String::new() };
+    let database = bootstrap::database(&(Arc::new(disk::OsDisk) as _), &config);
+    database.create_dir().unwrap();
+    if matches!(symptom, Symptom::Marker) {
+        database.mark_damaged().unwrap();
+    }
+    let attempt = match others {
+        "alone" => Err(Obstacle::Hopeless),
+        "healthy" => Ok(()),
+        _ => Err(Obstacle::NoCopy),
+    };
+
+    let mut done = Vec::new();
+    let end = |done: Vec<_>, last: &[_]| [&done[..], last].concat();
+    let mut repairer = Repairer::new(&config);
+    let mut supervisor = Supervisor::default();
+    loop {
+        match supervisor.take_task() {
+            Some(Some(fault)) => return end(done, &[wait(fault, config.auto_repair, others)]),
+            Some(None) => repairer = Repairer::new(&config),
+            None if matches!(symptom, Symptom::Unmounted) && flags.contains('M') => {
+                return vec![wait(Fault::Unmounted, config.auto_repair, others)];
+            }
+            None => {}
+        }
+
+        let started: Result<(), StartError> = loop {
+            match repairer.run_with(attempt) {
+                ("repair", _) => return end(done, &["repair", "serve"]),
+                ("retry", _) => return end(done, &["retry"]),
+                ("", _) => {}
+                (word, result) => {
+                    done.push(word);
+                    if result.is_err() {
+                        break result;
+                    }
+                }
+            }
+            let error = match symptom {
+                Symptom::Start(error) => error(),
+                Symptom::Moved if flags.contains('M') => {
+                    Error::Moved { advertised: String::new(), stored: String::new() }
+                }
+                Symptom::Unmounted => return vec!["(no files)"],
+                _ => break Ok(()),
+            };
+            let error = StartError::from(error);
+            if !repairer.start_failed(&config, &error) {
+                break Err(error);
+            }
+        };
+        match started {
+            Err(error) if supervisor.outlives_error(&config, &error) => continue,
+            Err(_) => return end(done, &["exit"]),
+            Ok(()) => repairer.note_start(),
+        }
+
+        done.push("serve");
+        let ended = match symptom {
+            Symptom::Run(end) => end(),
+            Symptom::Comparison if config.auto_repair && others == "healthy" => End::Stopped,
+            _ => return done,
+        };
+        supervisor.note_end(&ended, Duration::ZERO);
+        match &ended {
+            End::Stopped => repairer.found_damage(),
+            End::Failed(fatal) => {
+                if fatal.is_damaged_database() {
+                    database.mark_unreadable().unwrap();
+                }
+                let is_repaired = config.auto_repair && repairer.member_failed(fatal);
+                if !is_repaired && !supervisor.outlives_end(&config, &ended) {
+                    return end(done, &["exit"]);
+                }
+            }
+            _ if supervisor.outlives_end(&config, &ended) => {}
+            _ => return end(done, &["exit"]),
+        }
+    }
+}
+
+#[test]
+fn deciders_give_the_recorded_outcomes() {
+    let mut table = format!("{:25} | others  | no flag | {}\n", "case", FLAGS[1..].join(" | "));
+    for (name, symptom) in CASES {
+        for others in OTHERS {
+            let cells = FLAGS.map(|flags| outcome(symptom, flags, others).join(" "));
+            table += &format!("{name:25} | {others:7} | {}\n", cells.join(" | "));
+        }
+    }
+    let words = |text: &str| Vec::from_iter(text.split_whitespace()).join(" ");
+    let recorded = include_str!("../../member/tests/outcomes.txt");
+    assert!(words(recorded).contains(&words(&table)), "the outcomes are now:\n{table}");
+}
