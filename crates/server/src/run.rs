@@ -83,9 +83,9 @@ fn exit_unless_repairable(fatal: &Fatal) {
 
 /// Like [`exit`], but lets a member that cannot use its data stop, and wait for its repair or replacement.
 fn exit_unless_data_is_unusable(fatal: &Fatal) {
-    match fatal.fault() {
-        Some(_) => log::error!(fatal.what, "error" = &fatal.error),
-        None => exit(fatal),
+    match fatal.finding().is_some_and(member::permits_wait) {
+        true => log::error!(fatal.what, "error" = &fatal.error),
+        false => exit(fatal),
     }
 }
 

@@ -70,7 +70,7 @@ impl History {
     }
 
     /// Returns whether `running` has the ids of this member's cluster.
-    pub(crate) fn is_in_cluster_of(&self, running: &Running) -> bool {
+    pub fn is_in_cluster_of(&self, running: &Running) -> bool {
         match self.cluster {
             Some(cluster) => cluster == running.cluster,
             None => self.id.is_some_and(|id| running.has_member(id) || running.removed.contains(&id)),

@@ -3,7 +3,7 @@
 //! This crate is internal to Balsa. Its API may change in any release.
 //!
 //! Each member reads a [`List`], and gives a [`Report`] to whoever asks. From these, the leader's [`Reconciler`] chooses
-//! one change at a time. A member that does not serve yet follows the table in [`start`]. Without a quorum, [`rescue`]
+//! one change at a time. A member that does not serve yet follows the crate `lifecycle`. Without a quorum, [`rescue`]
 //! only makes offers.
 
 pub mod checks;
@@ -12,7 +12,6 @@ mod list;
 pub mod rejoin;
 mod report;
 pub mod rescue;
-pub mod start;
 mod table;
 #[cfg(test)]
 mod tests;

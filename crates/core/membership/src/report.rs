@@ -30,7 +30,8 @@ impl Report {
         }
     }
 
-    pub(crate) fn is_ready_to_bootstrap(&self) -> bool {
+    /// Returns whether the member is empty, and has no reason against a new cluster.
+    pub fn is_ready_to_bootstrap(&self) -> bool {
         matches!(self.bootstrap, Some(Bootstrap::Ready(_)))
     }
 }
@@ -95,11 +96,13 @@ pub struct Running {
 }
 
 impl Running {
-    pub(crate) fn is_leader(&self) -> bool {
+    /// Returns whether the member leads.
+    pub fn is_leader(&self) -> bool {
         self.id != 0 && self.leader == self.id
     }
 
-    pub(crate) fn has_member(&self, id: u64) -> bool {
+    /// Returns whether its cluster has the member `id`.
+    pub fn has_member(&self, id: u64) -> bool {
         self.members.iter().any(|member| member.id == id)
     }
 }
@@ -134,7 +137,8 @@ pub enum Answer {
 pub struct Answers(pub BTreeMap<Vec<String>, Answer>);
 
 impl Answers {
-    pub(crate) fn report(&self, urls: &[String]) -> Option<&Report> {
+    /// Returns the report that has come from `urls`.
+    pub fn report(&self, urls: &[String]) -> Option<&Report> {
         match self.0.get(urls)? {
             Answer::Report(report) => Some(report),
             Answer::Unsupported | Answer::Silent(_) => None,
@@ -152,7 +156,8 @@ impl Answers {
         self.agreeing(listed, list).is_some_and(|report| report.state == State::Empty)
     }
 
-    pub(crate) fn leaders(&self) -> impl Iterator<Item = &Running> {
+    /// Returns the members that say that they lead.
+    pub fn leaders(&self) -> impl Iterator<Item = &Running> {
         self.running().map(|(_, running)| running).filter(|running| running.is_leader())
     }
 

@@ -7,11 +7,11 @@ use store::Member;
 
 use super::*;
 
-pub(crate) fn urls(id: u64) -> Vec<String> {
+fn urls(id: u64) -> Vec<String> {
     vec![format!("http://m{id}:2380")]
 }
 
-pub(crate) fn list(ids: &[u64]) -> List {
+fn list(ids: &[u64]) -> List {
     List::parse(Vec::from_iter(ids.iter().map(|id| format!("m{id}={}", urls(*id)[0]))).join("\n").into())
         .unwrap()
 }

@@ -256,7 +256,11 @@ impl Applier {
                     let _ = self.database.mark_incomplete();
                 }
                 let what = "failed to apply a committed entry";
-                return Err(Fatal { what, error: error.to_string(), cause: (*kind).into() });
+                let finding = match kind {
+                    store::FatalKind::UnreadableRecord => Some(crate::Finding::DamagedDatabase),
+                    store::FatalKind::UnsupportedEntry => None,
+                };
+                return Err(Fatal { what, error: error.to_string(), finding });
             }
             if self.awaits_first_request && !next.entry.data.is_empty() {
                 self.begin_history(&next.entry.data);

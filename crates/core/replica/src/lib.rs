@@ -59,7 +59,7 @@ pub use batch::{BatchEntry, EntryBatch};
 pub use catch_up::DeferredJobs;
 pub use consensus::{Consensus, Work};
 pub use data::advice::{replace_command, shell_word};
-pub use data::cause::{Cause, Classify};
+pub use data::classify::Classify;
 pub use data::database::Database;
 pub use data::reading::{Doubt, Findings, Reading};
 pub use data::received::{

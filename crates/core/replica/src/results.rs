@@ -233,13 +233,13 @@ pub struct Fatal {
     pub what: &'static str,
     /// The text of the error.
     pub error: String,
-    /// The kind of the error.
-    pub cause: crate::Cause,
+    /// What is wrong with the data, if that is the cause.
+    pub finding: Option<crate::Finding>,
 }
 
 impl Fatal {
     pub(crate) fn with_context<E: crate::Classify>(what: &'static str) -> impl FnOnce(E) -> Fatal {
-        move |error| Fatal { what, error: error.to_string(), cause: error.classify() }
+        move |error| Fatal { what, error: error.to_string(), finding: error.finding() }
     }
 }
 
@@ -250,3 +250,9 @@ impl std::fmt::Display for Fatal {
 }
 
 impl std::error::Error for Fatal {}
+
+impl crate::Classify for Fatal {
+    fn finding(&self) -> Option<crate::Finding> {
+        self.finding
+    }
+}

@@ -231,7 +231,10 @@ pub(crate) fn boot_unchecked(
         initial.clone().map_or(FirstStart::Join(ids), |members| FirstStart::Create(ids, members));
     let started =
         if dir.is_initialized() { dir.restart(&env, options) } else { dir.first_start(&env, first_start) };
-    if started.as_ref().is_err_and(|error| error.classify().finding().is_some()) {
+    if started
+        .as_ref()
+        .is_err_and(|error| error.finding().is_some_and(|finding| finding != replica::Finding::Refused))
+    {
         return Ok(started);
     }
     Ok(Ok(started?))

@@ -31,6 +31,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("terminal", &["cli", "golang"]),
     ("initial", &["golang", "store", "wal", "raft"]),
     ("membership", &["disk", "golang", "initial", "store", "wal"]),
+    ("lifecycle", &["initial", "membership", "replica", "store"]),
     ("restore", &["replica", "golang", "initial", "store", "mvcc", "backend", "wal", "disk", "raft"]),
     ("backup", &["replica", "store", "mvcc", "backend", "wal", "disk", "raft", "proto"]),
     ("objects", &["backup", "disk", "http1", "tls"]),
@@ -41,6 +42,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "engine",
         &[
+            "lifecycle",
             "membership",
             "backend",
             "client",
@@ -92,6 +94,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "upkeep",
         &[
+            "lifecycle",
             "membership",
             "initial",
             "load",
@@ -112,7 +115,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
             "wal",
         ],
     ),
-    ("member", &["engine", "logging", "replica", "service", "settings", "tls", "upkeep"]),
+    ("member", &["lifecycle", "engine", "logging", "replica", "service", "settings", "tls", "upkeep"]),
     ("proxy", &["cli", "client", "golang", "grpc", "http2", "introspect", "logging", "proto", "tls"]),
     ("server", &["member", "proxy", "cli", "logging", "disk", "golang", "initial", "store", "tls"]),
     ("balsa", &["member", "client", "golang", "proto", "tls"]),
@@ -197,6 +200,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "sim",
         &[
+            "lifecycle",
             "membership",
             "backup",
             "history",

@@ -23,7 +23,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use ::raft::RestoredState;
 use disk::{Disk, Open};
-use replica::{DataDir, DataDirError, Database, FirstStart, Ids, RestartOptions};
+use replica::{Classify, DataDir, DataDirError, Database, Finding, FirstStart, Ids, RestartOptions};
 use settings::{ClusterState, Config, EmulatedVersion, Settings};
 use store::{Store, Version};
 use thiserror::Error;
@@ -32,6 +32,7 @@ use wal::Wal;
 pub use self::env::{Env, StartDurations};
 pub use self::objection::{BackupContent, BackupProbe};
 use self::wait::{Obstacle, Outcome, Wait};
+use crate::end::Fatal;
 pub use crate::end::StartError;
 use crate::peer::client::Dialer;
 use crate::peer::rpc_client::Cluster;
@@ -49,6 +50,37 @@ pub enum Error {
     Discovery(#[from] registry::Error),
     #[error("this member advertises {advertised}, but its data belongs to the member at {stored}")]
     Moved { advertised: String, stored: String },
+    /// A repair has given up.
+    #[error(transparent)]
+    Repair(Fatal),
+    #[error(transparent)]
+    Other(#[from] StartError),
+}
+
+impl Error {
+    /// Wraps an error that says nothing about the data.
+    pub fn other(error: impl Into<StartError>) -> Error {
+        Error::Other(error.into())
+    }
+
+    /// Returns what is wrong with the data, if that is the cause.
+    pub fn finding(&self) -> Option<Finding> {
+        match self {
+            Error::DataDir(error) => error.finding(),
+            Error::Moved { .. } => Some(Finding::Moved),
+            Error::Repair(fatal) => fatal.finding(),
+            Error::Config(_) | Error::Discovery(_) | Error::Other(_) => None,
+        }
+    }
+
+    /// Returns the error as programs get it.
+    pub fn into_boxed(self) -> StartError {
+        match self {
+            Error::Other(error) => error,
+            Error::Repair(fatal) => fatal.into(),
+            error => error.into(),
+        }
+    }
 }
 
 /// Permissions of directories that the member creates.
@@ -159,9 +191,11 @@ impl Files {
         listeners: &[crate::listeners::BoundListener],
         backup: &BackupProbe,
         standby: &crate::standby::Standby,
-    ) -> Result<RestoredMember, StartError> {
+    ) -> Result<RestoredMember, Error> {
         if discovery::uses_registry(config) {
-            return Err("--auto-bootstrap needs a list of members, and cannot use a discovery service; remove one of the two".into());
+            return Err(Error::other(
+                "--auto-bootstrap needs a list of members, and cannot use a discovery service; remove one of the two",
+            ));
         }
         // Files that this member may not read must not pass for an empty directory.
         if config.db_path().try_exists().is_err()
@@ -184,11 +218,11 @@ impl Files {
             Outcome::FirstStart(start, remotes) if !self.exist() => (start, remotes),
             // A volume was mounted, or a backup restored.
             Outcome::FirstStart(..) | Outcome::Restart | Outcome::MoveAccepted => {
-                return Ok(self.restart(config, dialer).await?);
+                return self.restart(config, dialer).await;
             }
         };
         prepare_dirs(&self.disk, config)?;
-        Ok(emulation::follow_peers(self.create_as(config, start, remotes)?, config, dialer).await?)
+        emulation::follow_peers(self.create_as(config, start, remotes)?, config, dialer).await
     }
 
     /// Restores the member from its files.

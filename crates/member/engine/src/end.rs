@@ -2,8 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use membership::start::Fault;
-use replica::{Cause, Classify, Database, Finding};
+use replica::{Classify, Database, Finding};
 use thiserror::Error;
 use tokio::sync::Notify;
 
@@ -39,47 +38,25 @@ pub struct Fatal {
     pub what: &'static str,
     /// The cause.
     pub error: String,
-    pub(crate) cause: Cause,
-    /// How the cluster contradicts the files, if that is the cause.
-    contradiction: Option<Finding>,
+    finding: Option<Finding>,
 }
 
 impl Fatal {
     #[doc(hidden)]
-    pub fn cause(&self) -> Cause {
-        self.cause
+    pub fn new(what: &'static str, error: impl std::fmt::Display, finding: Option<Finding>) -> Fatal {
+        Fatal { what, error: error.to_string(), finding }
     }
 
+    /// Returns what is wrong with the data, unless the cause lies elsewhere.
     #[doc(hidden)]
-    pub fn new(what: &'static str, error: impl std::fmt::Display, cause: Cause) -> Fatal {
-        Fatal { what, error: error.to_string(), cause, contradiction: None }
-    }
-
-    /// Returns what is wrong with the files, unless the cause lies outside of them.
-    #[doc(hidden)]
-    pub fn fault(&self) -> Option<Fault> {
-        match self.contradiction {
-            Some(Finding::LeaderExpectsEntries) => Some(Fault::Outdated),
-            // Each start asks the other cluster again.
-            Some(Finding::SecondCluster) => Some(Fault::Unclear),
-            Some(_) => Some(Fault::Conflict),
-            None => fault_of(self.cause),
-        }
+    pub fn finding(&self) -> Option<Finding> {
+        self.finding
     }
 
     /// Returns whether the cause is a damaged page or record of the database, and not a failed write.
     #[must_use]
     pub fn is_damaged_database(&self) -> bool {
-        self.cause == Cause::DamagedDatabase
-    }
-}
-
-/// Returns the fault of the files that have caused an error.
-pub fn fault_of(cause: Cause) -> Option<Fault> {
-    match cause {
-        Cause::DamagedDatabase => Some(Fault::DamagedDatabase),
-        Cause::DamagedLog => Some(Fault::DamagedLog),
-        Cause::UnsupportedVersion | Cause::Disk | Cause::Other => None,
+        self.finding == Some(Finding::DamagedDatabase)
     }
 }
 
@@ -102,7 +79,7 @@ impl Failure {
 
     /// Ends the member. The caller must not continue its work.
     pub fn set(&self, what: &'static str, error: &dyn Classify) {
-        self.set_fatal(Fatal::new(what, error, error.classify()));
+        self.set_fatal(Fatal::new(what, error, error.finding()));
     }
 
     /// Like [`Failure::set`], for an error that is already classified.
@@ -123,12 +100,12 @@ impl Failure {
 
     /// Ends the member because the cluster contradicts its files.
     pub fn contradict(&self, finding: Finding) {
-        let fatal = Fatal::new(
+        let error = finding.explain(self.0.database.as_ref().map_or("NAME", Database::member_name));
+        self.set_fatal(Fatal::new(
             "the cluster contradicts the data directory of this member",
-            finding.explain(self.0.database.as_ref().map_or("NAME", replica::Database::member_name)),
-            Cause::DamagedLog,
-        );
-        self.set_fatal(Fatal { contradiction: Some(finding), ..fatal });
+            error,
+            Some(finding),
+        ));
     }
 
     /// Stores a fact about the log, or ends the member. Blocks.
@@ -189,11 +166,7 @@ pub struct PanicGuard<'a> {
 impl Drop for PanicGuard<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.failure.set_fatal(Fatal::new(
-                "a thread of the member has panicked",
-                self.work,
-                Cause::Other,
-            ));
+            self.failure.set_fatal(Fatal::new("a thread of the member has panicked", self.work, None));
         }
     }
 }
@@ -204,7 +177,7 @@ mod tests {
 
     #[test]
     fn damage_is_told_from_a_failed_write() {
-        let is_damage = |error: store::Error| Fatal::new("", &error, error.classify()).is_damaged_database();
+        let is_damage = |error: store::Error| Fatal::new("", &error, error.finding()).is_damaged_database();
         assert!(is_damage(backend::Error::Damaged { page: 2, what: "" }.into()));
         assert!(is_damage(backend::Error::NestedBucket.into()));
         assert!(is_damage(mvcc::Error::Damaged(String::new()).into()));

@@ -12,7 +12,7 @@ use logging as log;
 use settings::{Config, Metrics, Settings};
 use tokio::sync::{Notify, watch};
 
-use crate::bootstrap::{self, Files, StartError};
+use crate::bootstrap::{self, Error, Files};
 use crate::end::{End, Failure};
 use crate::feature::Feature;
 use crate::handle::{Engine, Hooks, Parts, ReadRounds, Threads, assemble};
@@ -74,7 +74,7 @@ impl Life {
         host: Host,
         hooks: Hooks,
         on_bound: &mut dyn FnMut(),
-    ) -> LocalBoxFuture<'_, Result<Life, StartError>> {
+    ) -> LocalBoxFuture<'_, Result<Life, Error>> {
         Box::pin(Life::open(config, host, hooks, on_bound))
     }
 
@@ -83,11 +83,12 @@ impl Life {
         host: Host,
         hooks: Hooks,
         on_bound: &mut dyn FnMut(),
-    ) -> Result<Life, StartError> {
+    ) -> Result<Life, Error> {
         store::report_stalls_to(|reason| log::error!("cannot apply an entry; retrying", "error" = reason));
-        let (client_limits, peer_limits) = listeners::limits(&config, resources::connection_limits()?);
-        let listeners = Listeners::bind(&config)?;
-        let standby = Standby::start(&listeners, client_limits)?;
+        let (client_limits, peer_limits) =
+            listeners::limits(&config, resources::connection_limits().map_err(Error::other)?);
+        let listeners = Listeners::bind(&config).map_err(Error::other)?;
+        let standby = Standby::start(&listeners, client_limits).map_err(Error::other)?;
         if config.enable_pprof {
             log::info!("pprof is enabled", "path" = "/debug/pprof");
         }
@@ -100,7 +101,7 @@ impl Life {
         if is_restart {
             pin_directories(&pinned, &config);
         } else {
-            task::root_user::check(&config)?;
+            task::root_user::check(&config).map_err(Error::other)?;
         }
         let config = if is_restart { config } else { bootstrap::discovery::prepare(&config).await? };
         on_bound();
@@ -108,15 +109,15 @@ impl Life {
         let begun = Instant::now();
         let failed =
             |error: &dyn std::fmt::Display| log::error!("bootstrap failed", "error" = error.to_string());
-        let dialer = Dialer::new(&config).inspect_err(|error| failed(error))?;
+        let dialer = Dialer::new(&config).inspect_err(|error| failed(error)).map_err(Error::other)?;
         let restored = match is_restart {
-            true => files.restart(&config, &dialer).await.map_err(StartError::from),
+            true => files.restart(&config, &dialer).await,
             false if config.auto_bootstrap => {
                 files
                     .auto_start(&config, &dialer, &listeners.peers, &hooks.backup_has_history, &standby)
                     .await
             }
-            false => files.first_start(&config, &dialer).await.map_err(StartError::from),
+            false => files.first_start(&config, &dialer).await,
         };
         let restored = restored.inspect_err(|error| failed(error))?;
         pin_directories(&pinned, &config);
@@ -125,14 +126,15 @@ impl Life {
 
         let (stop, stopping) = watch::channel(false);
         let database = bootstrap::database(&disk, &config);
-        database.load_standing()?;
+        database.load_standing().map_err(Error::other)?;
         let (removed, failure) =
             (Arc::new(Notify::new()), Failure::new(host.on_fatal, Some(database.clone())));
         let stats = Stats::new(config.metrics == Metrics::Extensive);
         stats.metrics.go_sched_gomaxprocs_threads.set(resources::cpus() as f64);
         // Peers have an event loop of their own, so that neither clients nor the disk delay messages between members.
         let peer_server =
-            Server::start("peer", 1, peer_limits, stats.refusals.clone(), stopping.clone(), |_| ())?;
+            Server::start("peer", 1, peer_limits, stats.refusals.clone(), stopping.clone(), |_| ())
+                .map_err(Error::other)?;
         let parts = Parts {
             config,
             host,
@@ -164,7 +166,7 @@ impl Life {
             Ok(server) => server,
             Err(error) => {
                 threads.stop(&engine);
-                return Err(error.into());
+                return Err(Error::other(error));
             }
         };
         let listeners = Some(listeners);

@@ -11,6 +11,7 @@ pub use engine::bootstrap::{Error as BootstrapError, StartError};
 pub use engine::end::{End, Fatal};
 pub use engine::listeners::{ClientTlsError, SelfSignedError};
 pub use engine::{Host, lifecycle_log};
+pub use lifecycle::permits_wait;
 pub use running::RunningMember;
 pub use settings as config;
 // For the fuzz targets and the tests of the program.

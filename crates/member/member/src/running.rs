@@ -7,11 +7,10 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use engine::bootstrap::StartError;
+use engine::bootstrap::{Error, StartError};
 use engine::end::{End, Fatal};
 use engine::{Host, Life};
 use parking_lot::Mutex;
-use replica::Cause;
 use settings::Settings;
 use tokio::sync::{Notify, oneshot, watch};
 use upkeep::{Repairer, Supervisor};
@@ -111,7 +110,7 @@ impl RunningMember {
     }
 
     async fn wait_for(&self, condition: impl FnMut(&Phase) -> bool) -> Phase {
-        let panicked = Fatal::new("a thread of the member has panicked", "member", Cause::Other);
+        let panicked = Fatal::new("a thread of the member has panicked", "member", None);
         match self.phase.clone().wait_for(condition).await {
             Ok(phase) => phase.clone(),
             Err(_) => Phase { was_ready: false, end: Some(End::Failed(panicked)) },
@@ -149,7 +148,7 @@ fn live(
         let ended = with_runtime(|runtime| {
             let (mut life, member) = runtime.block_on(async {
                 tokio::select! {
-                    started = start_when_usable(&config, &host, &mut repairer, &mut supervisor, opened.is_none()) => started,
+                    started = start_when_usable(&config, &host, &mut repairer, &mut supervisor, opened.is_none()) => started.map_err(Error::into_boxed),
                     () = stop_requested() => Err("the start was canceled".into()),
                 }
             })?;
@@ -194,7 +193,7 @@ fn live(
         (Ok(end), _) => end,
         (Err(error), Some(opened)) => return drop(opened.send(Err(error))),
         (Err(_), None) if must_stop.get() => End::Stopped,
-        (Err(error), None) => End::Failed(Fatal::new("failed to restart the member", error, Cause::Other)),
+        (Err(error), None) => End::Failed(Fatal::new("failed to restart the member", error, None)),
     };
     phases.send_modify(|phase| phase.end = Some(end));
 }
@@ -217,7 +216,7 @@ async fn start_when_usable(
     repairer: &mut Repairer,
     supervisor: &mut Supervisor,
     is_restart: bool,
-) -> Result<(Life, Arc<service::Member>), StartError> {
+) -> Result<(Life, Arc<service::Member>), Error> {
     loop {
         if Box::pin(supervisor.run(config)).await? {
             *repairer = Repairer::new(config);
@@ -238,7 +237,7 @@ async fn start_or_repair(
     repairer: &mut Repairer,
     supervisor: &Supervisor,
     is_restart: bool,
-) -> Result<(Life, Arc<service::Member>), StartError> {
+) -> Result<(Life, Arc<service::Member>), Error> {
     loop {
         Box::pin(repairer.run(config)).await?;
         match Box::pin(wiring::start(config.clone(), host.clone(), repairer, supervisor)).await {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use engine::bootstrap::StartError;
+use engine::bootstrap::Error;
 use engine::end::End;
 use engine::{Hooks, Host, Life, lifecycle_log, listeners, resources};
 use service::{AuditLog, Member, Tokens, Tracer};
@@ -15,11 +15,11 @@ pub async fn start(
     host: Host,
     repairer: &mut Repairer,
     supervisor: &Supervisor,
-) -> Result<(Life, Arc<Member>), StartError> {
+) -> Result<(Life, Arc<Member>), Error> {
     resources::resolve(&mut config);
-    let tokens = Arc::new(Tokens::new(&config)?);
-    listeners::generate_certificates(&mut config)?;
-    let audit = AuditLog::open(&config.audit, service::PATHS)?;
+    let tokens = Arc::new(Tokens::new(&config).map_err(Error::other)?);
+    listeners::generate_certificates(&mut config).map_err(Error::other)?;
+    let audit = AuditLog::open(&config.audit, service::PATHS).map_err(Error::other)?;
     let config = Arc::new(config);
     let started = async {
         let (upkeep, observer, mut tracer) = (Upkeep::open(&config)?, tokens.clone(), None);
@@ -36,7 +36,7 @@ pub async fn start(
             Ok(audit) => audit,
             Err(error) => {
                 life.stop(End::Stopped);
-                return Err(error.into());
+                return Err(Error::other(error));
             }
         };
         let features = upkeep.features(&engine, repairer, supervisor);

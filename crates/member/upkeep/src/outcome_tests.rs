@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use engine::bootstrap::{self, Error, StartError};
+use engine::bootstrap::{self, Error};
 use engine::end::{End, Failure, Fatal};
+use lifecycle::wait::{Action, Files, Situation, Table};
 use membership::rescue::Approval;
-use membership::start::{Action, Fault, Files, Situation, Table};
 use membership::{Answer, Answers, History, List, Report, Running, State};
-use replica::{Cause, DataDirError, Finding, Obstacle};
+use replica::{DataDirError, Finding, Obstacle};
 use settings::Settings;
 
 use crate::{Repairer, Supervisor};
@@ -16,7 +16,7 @@ use crate::{Repairer, Supervisor};
 const FLAGS: [&str; 6] = ["", "R", "B", "RB", "M", "RM"];
 const OTHERS: [&str; 3] = ["alone", "healthy", "down"];
 
-/// How a fault shows.
+/// How a finding shows.
 #[derive(Clone, Copy)]
 enum Symptom {
     Start(fn() -> Error),
@@ -65,7 +65,7 @@ const CASES: [(&str, Symptom); 21] = [
     ("run: comparison fails", Symptom::Comparison),
     ("run: damaged page", Symptom::Run(|| failed(&backend::Error::Damaged { page: 2, what: "" }))),
     ("run: failed write", Symptom::Run(|| failed(&full_disk()))),
-    ("run: panic", Symptom::Run(|| End::Failed(Fatal::new("panicked", "", Cause::Other)))),
+    ("run: panic", Symptom::Run(|| End::Failed(Fatal::new("panicked", "", None)))),
     ("run: older copy", Symptom::Run(|| contradicted(Finding::LeaderExpectsEntries))),
     ("run: leader lacks entries", Symptom::Run(|| contradicted(Finding::OtherHistory))),
     ("run: old cluster runs", Symptom::Run(|| contradicted(Finding::OldClusterRuns))),
@@ -75,7 +75,7 @@ const CASES: [(&str, Symptom); 21] = [
 ];
 
 /// Returns the result of a wait. A healthy leader removes the member if that asks for it.
-fn wait(fault: Fault, repairs: bool, others: &str) -> &'static str {
+fn wait(finding: Finding, repairs: bool, others: &str) -> &'static str {
     let count = if others == "alone" { 1 } else { 3 };
     let lines = (1..=count).map(|id| format!("m{id}=http://m{id}:2380\n"));
     let list = List::parse(String::from_iter(lines).into()).unwrap();
@@ -102,7 +102,7 @@ fn wait(fault: Fault, repairs: bool, others: &str) -> &'static str {
             name: "m1".into(),
             peer_urls: vec!["http://m1:2380".into()],
             repairs,
-            files: Files::Unusable(fault, history),
+            files: Files::Unusable(finding, history),
             list: Some(Ok(list.clone())),
             approval: Some(Ok(Approval::default())),
             answers: Answers((2..).zip(&list.entries()[1..]).map(answer).collect()),
@@ -111,7 +111,7 @@ fn wait(fault: Fault, repairs: bool, others: &str) -> &'static str {
         Table::new(membership::HOLD_MS).decide(0, &situation)
     };
 
-    match decide(fault == Fault::Removed) {
+    match decide(finding == Finding::Removed) {
         Action::Wait(_) => "wait",
         Action::PreviewSalvage => "offer",
         Action::SetAside(1) => "replace",
@@ -145,15 +145,15 @@ fn outcome(symptom: Symptom, flags: &str, others: &str) -> Vec<&'static str> {
     let mut supervisor = Supervisor::default();
     loop {
         match supervisor.take_task() {
-            Some(Some(fault)) => return end(done, &[wait(fault, config.auto_repair, others)]),
+            Some(Some(finding)) => return end(done, &[wait(finding, config.auto_repair, others)]),
             Some(None) => repairer = Repairer::new(&config),
             None if matches!(symptom, Symptom::Unmounted) && flags.contains('M') => {
-                return vec![wait(Fault::Unmounted, config.auto_repair, others)];
+                return vec![wait(Finding::Unmounted, config.auto_repair, others)];
             }
             None => {}
         }
 
-        let started: Result<(), StartError> = loop {
+        let started: Result<(), Error> = loop {
             match repairer.run_with(attempt) {
                 ("repair", _) => return end(done, &["repair", "serve"]),
                 ("retry", _) => return end(done, &["retry"]),
@@ -173,7 +173,6 @@ fn outcome(symptom: Symptom, flags: &str, others: &str) -> Vec<&'static str> {
                 Symptom::Unmounted => return vec!["(no files)"],
                 _ => break Ok(()),
             };
-            let error = StartError::from(error);
             if !repairer.start_failed(&config, &error) {
                 break Err(error);
             }

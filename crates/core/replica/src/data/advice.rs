@@ -3,11 +3,30 @@
 use crate::Finding;
 
 impl Finding {
+    /// Returns why a member with this finding waits, as its probes and its report to peers say it.
+    pub fn summary(self) -> &'static str {
+        match self {
+            Finding::DamagedDatabase => "its database is damaged",
+            Finding::DamagedLog => "its log is damaged",
+            Finding::LeaderExpectsEntries => "its data directory is an older copy",
+            Finding::Removed => "it was removed from its cluster",
+            Finding::Unmounted => "its volume is not mounted",
+            Finding::Moved => "its peer URLs differ from those in its data",
+            _ if self.is_conflict() => "its history conflicts with that of the other members",
+            _ => "a check has refused its files",
+        }
+    }
+
     /// Returns the finding with its advice for the member of this name.
     pub fn explain(self, member: &str) -> String {
         let replace = replace_command(member);
         match self {
             Finding::DamagedDatabase
+            | Finding::UnsupportedVersion
+            | Finding::Refused
+            | Finding::Unmounted
+            | Finding::Moved
+            | Finding::Removed
             | Finding::DamagedLog
             | Finding::Unreadable
             | Finding::Wrong

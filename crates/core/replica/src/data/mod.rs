@@ -6,7 +6,7 @@
 
 pub mod admission;
 pub mod advice;
-pub mod cause;
+pub mod classify;
 pub mod database;
 mod markers;
 pub mod reading;

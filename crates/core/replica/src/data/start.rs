@@ -356,7 +356,8 @@ impl DataDir {
     pub fn inspect(&self, env: &impl StartEnv) -> io::Result<Findings> {
         let mut findings = Findings::stored(&self.database)?;
         if let Err(error) = self.judge(env, RestartOptions::default()) {
-            let finding = error.classify().finding().unwrap_or(Finding::DamagedLog);
+            let is_of_database = error.finding().is_some_and(Finding::is_repairable);
+            let finding = if is_of_database { Finding::DamagedDatabase } else { Finding::DamagedLog };
             findings.add(finding, self.with_advice(error).to_string());
         }
         Ok(findings)

@@ -7,13 +7,16 @@ use store::{Member, Members};
 
 use crate::Origin;
 
-/// A reason to doubt a data directory.
+/// What is wrong with the data of a member. Errors carry it from where it is found to where it is decided.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the texts describe them")]
 pub enum Finding {
     // Facts about the files.
     #[error("the database cannot be loaded")]
     DamagedDatabase,
+    /// If that is not damage, a copy has the same version and is refused.
+    #[error("the database names a version that is too new")]
+    UnsupportedVersion,
     #[error("the log is damaged, so the last writes may be missing")]
     DamagedLog,
     #[error("the database is marked as damaged by the file db.needs-repair: parts of it could not be read")]
@@ -30,6 +33,15 @@ pub enum Finding {
     LostEntries,
     #[error("this member takes voters for learners, so it may have committed entries without a quorum")]
     FalseMembers,
+    /// Only a person can tell what is wrong, as after an interrupted salvage.
+    #[error("a check has refused the files of this member")]
+    Refused,
+    #[error("the volume that should have the files is not mounted")]
+    Unmounted,
+    #[error("the files belong to a member with other peer URLs, and may be a copy")]
+    Moved,
+    #[error("the cluster has removed this member")]
+    Removed,
 
     // Quarrels with a cluster that has a leader.
     #[error("this member has lost log entries that it had acknowledged, and the leader still counts on them")]
@@ -111,6 +123,7 @@ impl Finding {
             //                           Serve Force Repair Backup Check Restore Recover Salvage
             // Nothing can use the database as it is. A repair replaces it, and a salvage reads what is left.
             Finding::DamagedDatabase => [Stop, Stop, Go,    Stop,  Stop, Stop,   Stop,   Go  ],
+            Finding::UnsupportedVersion => return Finding::DamagedDatabase.action(purpose),
             // The member may have forgotten votes and entries, which a new database does not bring back. Tools take
             // the intact part.
             Finding::DamagedLog      => [Stop, Stop, Stop,  Stop,  Stop, Warn,   Warn,   Warn],
@@ -125,6 +138,8 @@ impl Finding {
             Finding::LostEntries     => [Warn, Warn, Go,    Go,    Stop, Warn,   Warn,   Warn],
             // Serving could cause a split brain. A new cluster gets a new membership.
             Finding::FalseMembers    => [Stop, Warn, Stop,  Stop,  Stop, Warn,   Warn,   Warn],
+            // These end a start or a run, and are not stored.
+            Finding::Refused | Finding::Unmounted | Finding::Moved | Finding::Removed => return Stop,
             // Only a running member has quarrels. In these, the cluster that has a leader wins.
             Finding::LeaderExpectsEntries
             | Finding::OldClusterRuns
@@ -135,6 +150,23 @@ impl Finding {
             | Finding::OtherBeginning => return Warn,
         };
         row[purpose as usize]
+    }
+
+    /// Returns whether a copy of another member's database may end the finding.
+    pub fn is_repairable(self) -> bool {
+        self.action(Purpose::Repair) == Action::Go
+    }
+
+    /// Returns whether a new member may take the place of this one, once the leader is known to have all its writes.
+    pub fn is_replaceable(self) -> bool {
+        use Finding::{DamagedDatabase, DamagedLog, LeaderExpectsEntries, Removed};
+        matches!(self, DamagedDatabase | DamagedLog | LeaderExpectsEntries | Removed)
+    }
+
+    /// Returns whether the files may have writes that the cluster lacks.
+    pub fn is_conflict(self) -> bool {
+        use Finding::{Conflict, Disputed, FalseMembers, OldClusterRuns, OtherHistory};
+        matches!(self, Conflict | Disputed | FalseMembers | OldClusterRuns | OtherHistory)
     }
 
     /// Judges a member whom the cluster of `caller` [lists](Rival::lists). `own` must be read linearizably after `rival`.

@@ -1,6 +1,6 @@
 //! The loop of a repair: decides whether a stopped member fetches a copy, starts on the file that it has, or ends.
 use crate::mutation::InjectedMutation;
-use crate::{Cause, Mutation};
+use crate::{Finding, Mutation};
 
 /// Bounds of the pause between two attempts. It doubles each time.
 const RETRY_MIN_MS: u64 = 250;
@@ -24,18 +24,6 @@ pub enum Obstacle {
     Local,
     /// There is no other member, or the WAL is damaged.
     Hopeless,
-}
-
-impl From<Cause> for Obstacle {
-    /// Converts the cause for which [`crate::DataDir::begin_repair`] has failed.
-    fn from(cause: Cause) -> Obstacle {
-        match cause {
-            Cause::DamagedLog => Obstacle::Hopeless,
-            Cause::DamagedDatabase | Cause::UnsupportedVersion | Cause::Disk | Cause::Other => {
-                Obstacle::Local
-            }
-        }
-    }
 }
 
 /// What a stopped member does next.
@@ -87,12 +75,12 @@ impl Recovery {
     }
 
     /// A start has failed.
-    pub fn start_failed(&mut self, now_ms: u64, cause: Cause) -> RecoveryStep {
+    pub fn start_failed(&mut self, now_ms: u64, cause: Option<Finding>) -> RecoveryStep {
         if self.repairs(cause) { self.begin(now_ms, false) } else { RecoveryStep::End }
     }
 
     /// An error has stopped the running member. It need not meet that error again, so the file gets a second chance.
-    pub fn member_failed(&mut self, now_ms: u64, cause: Cause) -> RecoveryStep {
+    pub fn member_failed(&mut self, now_ms: u64, cause: Option<Finding>) -> RecoveryStep {
         if !self.repairs(cause) {
             return RecoveryStep::End;
         }
@@ -100,8 +88,8 @@ impl Recovery {
         self.begin(now_ms, is_first)
     }
 
-    fn repairs(&self, cause: Cause) -> bool {
-        cause.is_repairable() && !self.mutation.is(Mutation::DamageTakenForDiskError)
+    fn repairs(&self, cause: Option<Finding>) -> bool {
+        cause.is_some_and(Finding::is_repairable) && !self.mutation.is(Mutation::DamageTakenForDiskError)
     }
 
     fn begin(&mut self, now_ms: u64, is_usable: bool) -> RecoveryStep {
@@ -159,13 +147,13 @@ mod tests {
     #[test]
     fn only_a_member_that_has_never_served_gives_up() {
         let mut recovery = Recovery::default();
-        recovery.start_failed(0, Cause::DamagedDatabase);
+        recovery.start_failed(0, Some(Finding::DamagedDatabase));
         assert_eq!(recovery.attempted(90_000, Err(Obstacle::NoCopy)), End);
         recovery.started();
         for expected in [Start, Repair(90_250)] {
-            recovery.member_failed(0, Cause::DamagedDatabase);
+            recovery.member_failed(0, Some(Finding::DamagedDatabase));
             assert_eq!(recovery.attempted(90_000, Err(Obstacle::NoCopy)), expected);
         }
-        assert_eq!(recovery.member_failed(0, Cause::Disk), End);
+        assert_eq!(recovery.member_failed(0, None), End);
     }
 }

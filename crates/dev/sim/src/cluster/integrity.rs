@@ -2,11 +2,10 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, mpsc};
 
-use membership::start::Fault;
 use node::Input;
 use raft::{Index, Term};
 use replica::{
-    Cause, Comparison, Duty, Obstacle, PinRequest, Pinned, ReceivedDatabase, Recovery, RecoveryStep,
+    Comparison, Duty, Finding, Obstacle, PinRequest, Pinned, ReceivedDatabase, Recovery, RecoveryStep,
     Rendezvous, Roll, Schedule, Standing, Verdict,
 };
 
@@ -131,7 +130,7 @@ impl World {
     }
 
     /// Handles a start or a step that has failed because of damage.
-    pub fn met_damage(&mut self, id: u64, cause: Cause, reason: &str) -> Result<(), String> {
+    pub fn met_damage(&mut self, id: u64, cause: Finding, reason: &str) -> Result<(), String> {
         self.notice_adopted_damage(id);
         if !self.is_damaged(id) || self.finish_repair(id).is_some() {
             return Err(format!("the intact member {id} is accused: {reason}"));
@@ -139,10 +138,10 @@ impl World {
         self.trace(id, || format!("--- needs a repair: {reason}"));
         self.summary.found_by_error += 1;
         let Some(process) = &self.members[&id].process else {
-            return self.recover(id, |recovery, now_ms| recovery.start_failed(now_ms, cause));
+            return self.recover(id, |recovery, now_ms| recovery.start_failed(now_ms, Some(cause)));
         };
         let _ = process.applier.database().mark_unreadable();
-        self.recover(id, |recovery, now_ms| recovery.member_failed(now_ms, cause))
+        self.recover(id, |recovery, now_ms| recovery.member_failed(now_ms, Some(cause)))
     }
 
     /// Stops the member if it runs, and lets its [`Recovery`] decide what follows.
@@ -159,7 +158,7 @@ impl World {
         program.step = decide(&mut program.recovery, self.now_ms());
         self.trace(id, || format!("--- is stopped; next: {:?}", program.step));
         if program.step == RecoveryStep::End && has_tried && self.fleet.is_used() {
-            self.begin_wait(id, Fault::DamagedDatabase);
+            self.begin_wait(id, Finding::DamagedDatabase);
             return Ok(());
         }
         match (program.step, self.integrity(id)) {

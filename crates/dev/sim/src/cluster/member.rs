@@ -1,7 +1,7 @@
 //! A simulated member. Its disk and the reference model of its log outlive each process.
 
 use disk::MemDisk;
-use membership::start::Fault;
+use replica::Finding;
 
 use super::ailments::Delay;
 use crate::boot::Identity;
@@ -35,7 +35,7 @@ pub(super) struct Member {
     /// The log that it had until then. Acknowledgements of it may still be on their way.
     pub lost_log: LogModel,
     /// What makes its files unusable, whether it has noticed that or not.
-    pub fault: Option<Fault>,
+    pub fault: Option<Finding>,
     /// The delay of each [`File`].
     pub delays: [Delay; File::ALL.len()],
     /// The disk stays nearly full until this time, also if the process ends.

@@ -109,7 +109,7 @@ impl Twins<'_> {
         // Neither a compaction nor a commit may give the damage a valid checksum.
         replica::replay::finish(&mut self.intact)?;
         match replica::replay::finish(&mut self.damaged) {
-            Err(error) if error.classify().is_repairable() => return Ok(()),
+            Err(error) if error.finding().is_some_and(replica::Finding::is_repairable) => return Ok(()),
             result => result?,
         }
         self.check_reads()?;

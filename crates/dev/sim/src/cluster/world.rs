@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use membership::start::Fault;
 use node::{Input, Role};
 use raft::{Index, MemberId};
-use replica::{Cause, Classify as _};
+use replica::{Classify as _, Finding};
 
 use super::Summary;
 use super::backup::Backup;
@@ -196,7 +195,8 @@ impl World {
         let started = match boot::try_boot(&disk, identity, false, &mut self.rng, mutation) {
             Ok(Ok(started)) => started,
             Ok(Err(error)) => {
-                return self.handle_exit(id, Halt::Damaged(error.classify(), error.to_string()));
+                let finding = error.finding().ok_or("a start is refused without a finding")?;
+                return self.handle_exit(id, Halt::Damaged(finding, error.to_string()));
             }
             Err(error) => return self.handle_exit(id, Halt::Exited(format!("start: {}", error.0))),
         };
@@ -433,16 +433,18 @@ impl World {
             {
                 if self.fleet.is_used() {
                     self.end_process(id);
-                    self.members.entry(id).and_modify(|member| member.fault = Some(Fault::Outdated));
-                    self.begin_wait(id, Fault::Outdated);
+                    self.members
+                        .entry(id)
+                        .and_modify(|member| member.fault = Some(Finding::LeaderExpectsEntries));
+                    self.begin_wait(id, Finding::LeaderExpectsEntries);
                 } else {
                     self.remove_process(id, Departure::DiskLost);
                 }
                 return Ok(());
             }
-            Halt::Damaged(Cause::DamagedLog, _) if self.members[&id].fault == Some(Fault::DamagedLog) => {
+            Halt::Damaged(Finding::DamagedLog, _) if self.members[&id].fault == Some(Finding::DamagedLog) => {
                 self.end_process(id);
-                self.begin_wait(id, Fault::DamagedLog);
+                self.begin_wait(id, Finding::DamagedLog);
                 return Ok(());
             }
             Halt::Violation(what) => return Err(format!("member {id}: {what}")),

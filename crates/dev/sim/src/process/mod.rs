@@ -66,7 +66,7 @@ pub(crate) enum Halt {
     /// An I/O error, on which the process must exit.
     Exited(String),
     /// An error that a repair can resolve.
-    Damaged(replica::Cause, String),
+    Damaged(replica::Finding, String),
     /// A bug: no injected fault explains the state.
     Violation(String),
 }
@@ -583,8 +583,8 @@ impl Process {
 }
 
 fn exit_with_context<E: replica::Classify>(what: &'static str) -> impl FnOnce(E) -> Halt {
-    move |error| match error.classify() {
-        cause if cause.is_repairable() => Halt::Damaged(cause, format!("{what}: {error}")),
+    move |error| match error.finding() {
+        Some(finding) if finding.is_repairable() => Halt::Damaged(finding, format!("{what}: {error}")),
         _ => Halt::Exited(format!("{what}: {error}")),
     }
 }

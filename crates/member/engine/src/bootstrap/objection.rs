@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use membership::start::{Files, Objection, Restorable, Situation};
+use lifecycle::wait::{Files, Objection, Restorable, Situation};
 use parking_lot::Mutex;
 use settings::{ClusterState, Settings};
 use store::Member;

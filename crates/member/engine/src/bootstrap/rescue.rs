@@ -4,9 +4,9 @@ use std::path::Path;
 use std::time::Instant;
 
 use disk::{Disk, OsDisk};
+use lifecycle::wait::Situation;
 use membership::List;
 use membership::rescue::{self, Approval};
-use membership::start::Situation;
 use settings::Settings;
 
 use crate::members_file::{self, Attempts, RESCUE_PAUSE};

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use disk::{Disk, Lock, Open, OsDisk};
+use lifecycle::wait::Files;
 use logging as log;
-use membership::start::{Fault, Files};
 use membership::{History, rejoin};
 use replica::Finding;
 use settings::Settings;
@@ -33,22 +33,14 @@ impl Listing {
     }
 }
 
-/// Describes the files for the table. A doubt about their history weighs more than their damage.
-pub(super) fn inspect(config: &Settings, fault: Fault) -> Files {
-    let findings = super::database(&(Arc::new(OsDisk) as _), config).stored_findings().unwrap_or_default();
-    let is_doubted =
-        findings.iter().any(|finding| matches!(finding, Finding::FalseMembers | Finding::Disputed));
-    let history = read_history(config, fault);
-    match fault {
-        Fault::DamagedDatabase | Fault::DamagedLog | Fault::Outdated if is_doubted => {
-            Files::Unusable(Fault::Conflict, history)
-        }
-        _ => Files::Unusable(fault, history),
-    }
+/// Describes the files for the table.
+pub(super) fn inspect(config: &Settings, finding: Finding) -> Files {
+    let stored = super::database(&(Arc::new(OsDisk) as _), config).stored_findings().unwrap_or_default();
+    Files::unusable(finding, &stored, read_history(config, finding))
 }
 
-/// Reads what the files with this `fault` still tell. Changes nothing.
-pub fn read_history(config: &Settings, fault: Fault) -> History {
+/// Reads what the files with this `finding` still tell. Changes nothing.
+pub fn read_history(config: &Settings, finding: Finding) -> History {
     let database = super::database(&(Arc::new(OsDisk) as _), config);
     let log = wal::Wreck::read(&OsDisk, &config.wal_path()).inspect_err(|error| {
         log::error!(
@@ -62,7 +54,7 @@ pub fn read_history(config: &Settings, fault: Fault) -> History {
     history.beginning.origin = database.origin(&config.wal_path());
     history.beginning.first_request = database.stored_history();
 
-    if fault == Fault::DamagedLog
+    if finding == Finding::DamagedLog
         && let Ok(Ok(stored)) = super::open_read_only(config).map(|backend| store::Inspection::of(&backend))
     {
         history.add_database(&stored, &config.name);

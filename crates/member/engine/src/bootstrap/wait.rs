@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use grpc::http1::HttpHandler;
+use lifecycle::wait::{Action, CALLERS_MAX, Files, NewCluster, Situation, Table};
 use logging as log;
-use membership::start::{Action, CALLERS_MAX, Fault, Files, NewCluster, Situation, Table};
 use membership::{List, Listed};
 use parking_lot::Mutex;
-use replica::{FirstStart, Ids};
+use replica::{Finding, FirstStart, Ids};
 use settings::{ClusterState, Settings};
 use store::Member;
 use tokio::time::sleep;
@@ -40,7 +40,7 @@ pub(super) enum Obstacle<'a> {
     /// It has no log, and has this backup.
     NoLog(&'a BackupProbe),
     /// It has failed on the listed files with this error.
-    Unusable { fault: Fault, error: &'a str, files: &'a Listing },
+    Unusable { finding: Finding, error: &'a str, files: &'a Listing },
 }
 
 /// How a wait ends.
@@ -92,7 +92,7 @@ impl Wait<'_> {
         let config = self.config;
         let files = match self.obstacle {
             Obstacle::NoLog(_) => objection::files_without_log(config),
-            Obstacle::Unusable { fault, .. } => unusable::inspect(config, fault),
+            Obstacle::Unusable { finding, .. } => unusable::inspect(config, finding),
         };
         let shared = Arc::new(Shared::default());
         *shared.situation.lock() = Situation {
@@ -157,8 +157,8 @@ impl Wait<'_> {
 
         let is_elsewhere =
             |listed: &Listed| listed.name == config.name && !moved::is_at(&config, &listed.peer_urls);
-        if let Obstacle::Unusable { fault, .. } = self.obstacle
-            && (fault == Fault::Moved
+        if let Obstacle::Unusable { finding, .. } = self.obstacle
+            && (finding == Finding::Moved
                 || situation.own_list().is_some_and(|list| list.entries().iter().any(is_elsewhere)))
         {
             // The list of a copy may be that of its original.
@@ -324,7 +324,9 @@ impl Rounds<'_> {
                 ("this member has a database but no log, and waits", "")
             }
             Obstacle::NoLog(_) => ("this member has no data, and waits", ""),
-            Obstacle::Unusable { fault: Fault::Removed, .. } => ("this member was removed, and waits", ""),
+            Obstacle::Unusable { finding: Finding::Removed, .. } => {
+                ("this member was removed, and waits", "")
+            }
             Obstacle::Unusable { error, .. } => ("this member cannot use its data, and waits", error),
         };
         self.wait.standby.set_reason(&format!("{message}: {reason}"));
@@ -383,24 +385,27 @@ fn peer_handler(shared: Arc<Shared>) -> HttpHandler {
 }
 
 /// Keeps a member alive that has failed with `error`, until it should try to start again. `is_mounted` tells when
-/// [`Fault::Unmounted`] ends. Clients find closed ports meanwhile. Must be called inside a runtime.
+/// [`Finding::Unmounted`] ends. Clients find closed ports meanwhile. Must be called inside a runtime.
 pub async fn until_usable(
     config: &Settings,
-    fault: Fault,
+    finding: Finding,
     error: &str,
     is_mounted: impl Fn() -> bool,
 ) -> Result<Outcome, StartError> {
     let mut files = Listing::of(config);
-    let standby = Standby::between_runs(config.clone(), &format!("this member waits: {}", fault.text()))?;
+    let standby =
+        Standby::between_runs(config.clone(), &format!("this member waits: {}", finding.summary()))?;
     let mut config = config.clone();
     crate::listeners::generate_certificates(&mut config)?;
     let wait = Wait {
         config: &config,
-        obstacle: Obstacle::Unusable { fault, error, files: &files },
+        obstacle: Obstacle::Unusable { finding, error, files: &files },
         dialer: &Dialer::new(&config)?,
         standby: &standby,
         peer_listeners: &crate::listeners::bind_peers(&config)?,
-        have_files_changed: &|| Listing::of(&config) != files || fault == Fault::Unmounted && is_mounted(),
+        have_files_changed: &|| {
+            Listing::of(&config) != files || finding == Finding::Unmounted && is_mounted()
+        },
     };
     let outcome = wait.run().await?;
 

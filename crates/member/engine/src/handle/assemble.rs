@@ -133,7 +133,7 @@ impl Threads {
 }
 
 /// Creates the handle that request handlers and tasks share, and starts the threads of the stages.
-pub fn assemble(parts: Parts, restored: RestoredMember) -> Result<(Arc<Engine>, Threads), StartError> {
+pub fn assemble(parts: Parts, restored: RestoredMember) -> Result<(Arc<Engine>, Threads), bootstrap::Error> {
     let RestoredMember { member_id, cluster_id, wal: log_file, store, initial_ticks, .. } = restored;
     let (applied, snapshot_index) = (restored.restored.applied, restored.restored.snapshot_index);
     let node = Node::new(node_config(&parts.config, member_id, snapshot_index), restored.restored)
@@ -145,7 +145,10 @@ pub fn assemble(parts: Parts, restored: RestoredMember) -> Result<(Arc<Engine>, 
     let consensus = Consensus::new(node, parts.database.standing().past);
     let synced = consensus.synced().clone();
     let ids = Ids { member: member_id, cluster: cluster_id };
-    let engine = Arc::new(new_engine(&parts, ids, &store, applied, &consensus, &mut threads)?);
+    let engine = Arc::new(
+        new_engine(&parts, ids, &store, applied, &consensus, &mut threads)
+            .map_err(bootstrap::Error::other)?,
+    );
     for remote in restored.remotes.iter().filter(|remote| remote.id != member_id) {
         engine.peers.add_remote(MemberId(remote.id), &remote.peer_urls);
     }
@@ -199,7 +202,7 @@ pub fn assemble(parts: Parts, restored: RestoredMember) -> Result<(Arc<Engine>, 
         (Stage::Applier, "apply", Box::new(move || apply::run(apply, apply_jobs))),
         (Stage::Consensus, "raft", Box::new(move || raft::run(&handle, consensus, raft_jobs))),
     ];
-    let threads = threads.start(stages, &engine, &parts.failure)?;
+    let threads = threads.start(stages, &engine, &parts.failure).map_err(bootstrap::Error::other)?;
     Ok((engine, threads))
 }
 

@@ -147,7 +147,7 @@ impl Apply {
             return None;
         }
         let result =
-            work(self).map_err(|Fatal { what, error, cause }| crate::end::Fatal::new(what, error, cause));
+            work(self).map_err(|Fatal { what, error, finding }| crate::end::Fatal::new(what, error, finding));
         result.map_err(|fatal| self.failure.set_fatal(fatal)).ok()
     }
 

@@ -14,11 +14,10 @@ use engine::peer::client::{self, Dialer};
 use engine::peer::identity::Identity;
 use engine::{Standby, listeners, members_file, reports, resources};
 use logging as log;
-use membership::start::Fault;
 use membership::{History, Relation};
 use raft::{Index, MemberId};
 use rand::seq::IndexedRandom as _;
-use replica::{Cause, CheckedCopy, Classify, DataDirError, Obstacle, Recovery, RecoveryStep, Repair};
+use replica::{CheckedCopy, Classify, Finding, Obstacle, Recovery, RecoveryStep, Repair};
 use settings::{Config, Settings};
 use tokio::sync::Notify;
 
@@ -31,7 +30,7 @@ pub struct Repairer {
     step: RecoveryStep,
     /// What is wrong with the database.
     damage: String,
-    cause: Cause,
+    cause: Option<Finding>,
     created: Instant,
 }
 
@@ -44,7 +43,7 @@ impl Repairer {
             needed: Arc::default(),
             step,
             damage: String::new(),
-            cause: Cause::DamagedDatabase,
+            cause: Some(Finding::DamagedDatabase),
             created: Instant::now(),
         };
         let database = bootstrap::database(&(Arc::new(OsDisk) as _), config);
@@ -78,26 +77,20 @@ impl Repairer {
     /// Returns whether a repair follows this error of the running member.
     pub fn member_failed(&mut self, fatal: &Fatal) -> bool {
         (self.step, self.damage) =
-            (self.recovery.member_failed(self.now_ms(), fatal.cause()), fatal.to_string());
-        self.cause = fatal.cause();
+            (self.recovery.member_failed(self.now_ms(), fatal.finding()), fatal.to_string());
+        self.cause = fatal.finding();
         self.step != RecoveryStep::End
     }
 
     /// Returns whether a repair follows this error of a start.
-    pub fn start_failed(&mut self, config: &Config, error: &StartError) -> bool {
-        (self.cause, self.damage) = match error.downcast_ref() {
-            Some(bootstrap::Error::DataDir(error @ DataDirError::DamagedDatabase(without_advice))) => {
-                (error.classify(), without_advice.clone())
-            }
-            Some(bootstrap::Error::DataDir(error)) => (error.classify(), error.to_string()),
-            _ => (Cause::Other, String::new()),
-        };
+    pub fn start_failed(&mut self, config: &Config, error: &bootstrap::Error) -> bool {
+        (self.cause, self.damage) = (error.finding(), error.to_string());
         self.step = self.recovery.start_failed(self.now_ms(), self.cause);
         may_repair(config) && self.step != RecoveryStep::End
     }
 
     /// Runs the planned repair, if any. Returns when the member should start, on a copy or on its old file.
-    pub async fn run(&mut self, config: &Settings) -> Result<(), StartError> {
+    pub async fn run(&mut self, config: &Settings) -> Result<(), bootstrap::Error> {
         if self.step == RecoveryStep::Start {
             return Ok(());
         }
@@ -108,7 +101,7 @@ impl Repairer {
             false => Standby::between_runs(config.clone(), "this member is repairing its database").ok(),
         };
         let history = (!config.members_file.is_empty())
-            .then(|| bootstrap::unusable::read_history(config, Fault::DamagedDatabase));
+            .then(|| bootstrap::unusable::read_history(config, Finding::DamagedDatabase));
         while let RecoveryStep::Repair(at_ms) = self.step {
             tokio::time::sleep(Duration::from_millis(at_ms.saturating_sub(self.now_ms()))).await;
             let (obstacle, error) = replace_database(config.clone(), history.as_ref()).await.err().unzip();
@@ -127,7 +120,11 @@ impl Repairer {
                 }
                 RecoveryStep::End => {
                     let error = format!("{error} ({})", self.damage);
-                    return Err(Fatal::new("cannot repair the database", error, self.cause).into());
+                    return Err(bootstrap::Error::Repair(Fatal::new(
+                        "cannot repair the database",
+                        error,
+                        self.cause,
+                    )));
                 }
             }
         }
@@ -152,9 +149,11 @@ async fn replace_database(
     listeners::generate_certificates(&mut config).map_err(local)?;
     let (disk, dialer) = (Arc::new(OsDisk) as Arc<dyn Disk>, Dialer::new(&config).map_err(local)?);
     let dir = bootstrap::data_dir(&disk, &config);
-    let repair = dir
-        .begin_repair(bootstrap::unix_seconds())
-        .map_err(|error| (error.classify().into(), error.into()))?;
+    let repair = dir.begin_repair(bootstrap::unix_seconds()).map_err(|error| match error.finding() {
+        // A new database does not bring back votes, or undo entries that were committed without a quorum.
+        Some(Finding::DamagedLog | Finding::FalseMembers) => (Obstacle::Hopeless, error.into()),
+        _ => local(error),
+    })?;
     let identity = Identity {
         id: MemberId(repair.ids.member),
         cluster_id: repair.ids.cluster,
@@ -253,7 +252,7 @@ mod tests {
         pub(crate) fn run_with(
             &mut self,
             result: Result<(), Obstacle>,
-        ) -> (&'static str, Result<(), StartError>) {
+        ) -> (&'static str, Result<(), bootstrap::Error>) {
             if self.step == RecoveryStep::Start {
                 return ("", Ok(()));
             }
@@ -264,7 +263,9 @@ mod tests {
                 self.step = self.recovery.attempted(at_ms, result);
             }
             match (self.step, result) {
-                (RecoveryStep::End, _) => ("try", Err(Fatal::new("", "", self.cause).into())),
+                (RecoveryStep::End, _) => {
+                    ("try", Err(bootstrap::Error::Repair(Fatal::new("", "", self.cause))))
+                }
                 (_, Ok(())) => ("repair", Ok(())),
                 (_, Err(_)) => ("try", Ok(())),
             }

@@ -6,15 +6,14 @@ use std::time::Duration;
 
 use disk::{Disk, OsDisk};
 use engine::bootstrap::{self, StartError, unusable, wait};
-use engine::end::{End, Fatal, fault_of};
+use engine::end::End;
 use engine::members_file::{self, Attempts};
 use engine::peer::client::Dialer;
 use engine::{Standby, listeners, reports};
 use membership::rejoin;
 use membership::rescue::Approval;
-use membership::start::Fault;
 use parking_lot::Mutex;
-use replica::{Classify, DataDirError};
+use replica::Finding;
 use settings::{ClusterState, Settings};
 use tokio::sync::watch;
 
@@ -22,8 +21,8 @@ use tokio::sync::watch;
 const SERVED_MIN: Duration = Duration::from_secs(10);
 
 enum Task {
-    /// With the error that has shown the fault.
-    Wait(Fault, String),
+    /// With the error that has shown the finding.
+    Wait(Finding, String),
     Restart,
     /// With the names or ids of the members that are known to have no quorum.
     Recover(Approval, Vec<String>),
@@ -69,39 +68,30 @@ impl Supervisor {
 
     /// Returns whether the member lives on after a run that no repair follows.
     pub fn outlives_end(&mut self, config: &Settings, end: &End) -> bool {
-        let fault = match end {
-            End::Removed => Some(Fault::Removed),
-            End::Inconsistent(_) => Some(Fault::Unclear),
-            End::Failed(fatal) => fatal.fault(),
+        let finding = match end {
+            End::Removed => Some(Finding::Removed),
+            End::Inconsistent(_) => Some(Finding::Refused),
+            End::Failed(fatal) => fatal.finding(),
             _ => None,
         };
-        self.plan_wait(config, fault, end.to_string())
+        self.plan_wait(config, finding, end.to_string())
     }
 
     /// Returns whether the member lives on after its start or its repair has failed.
-    pub fn outlives_error(&mut self, config: &Settings, error: &StartError) -> bool {
-        let of_files = match error.downcast_ref() {
-            Some(bootstrap::Error::DataDir(error)) => Some(error),
-            Some(bootstrap::Error::Moved { .. }) => {
-                return self.plan_wait(config, Some(Fault::Moved), error.to_string());
-            }
-            _ => error.downcast_ref(),
-        };
-        let fault = match of_files {
-            Some(DataDirError::FalseMembers(_)) => Some(Fault::Conflict),
-            Some(DataDirError::Damaged(_)) => Some(Fault::Unclear),
-            Some(error) => fault_of(error.classify()),
-            None => error.downcast_ref().and_then(Fatal::fault),
-        };
-        self.plan_wait(config, fault, error.to_string())
+    pub fn outlives_error(&mut self, config: &Settings, error: &bootstrap::Error) -> bool {
+        self.plan_wait(config, error.finding(), error.to_string())
     }
 
-    fn plan_wait(&mut self, config: &Settings, fault: Option<Fault>, error: String) -> bool {
-        let Some(fault) = fault.filter(|_| !config.members_file.is_empty()) else { return false };
+    fn plan_wait(&mut self, config: &Settings, finding: Option<Finding>, error: String) -> bool {
+        let Some(finding) =
+            finding.filter(|finding| !config.members_file.is_empty() && lifecycle::permits_wait(*finding))
+        else {
+            return false;
+        };
         let may_retry = std::mem::take(&mut self.may_retry);
-        self.task.send_replace(Some(match fault {
-            Fault::DamagedDatabase | Fault::DamagedLog if may_retry => Task::Restart,
-            _ => Task::Wait(fault, error),
+        self.task.send_replace(Some(match finding {
+            Finding::DamagedDatabase | Finding::DamagedLog if may_retry => Task::Restart,
+            _ => Task::Wait(finding, error),
         }));
         true
     }
@@ -114,8 +104,8 @@ impl Supervisor {
         }
         let mut has_worked = false;
         let mut task = self.task.send_replace(None);
-        if let Some(Task::Wait(fault, error)) = &task {
-            let outcome = wait::until_usable(config, *fault, error, || true).await?;
+        if let Some(Task::Wait(finding, error)) = &task {
+            let outcome = wait::until_usable(config, *finding, error, || true).await?;
             self.is_move_accepted = matches!(outcome, wait::Outcome::MoveAccepted);
         }
         while let Some(point) = missing_volume(config) {
@@ -124,7 +114,8 @@ impl Supervisor {
                  or remove the entry",
                 point.display()
             );
-            wait::until_usable(config, Fault::Unmounted, &error, || missing_volume(config).is_none()).await?;
+            wait::until_usable(config, Finding::Unmounted, &error, || missing_volume(config).is_none())
+                .await?;
             has_worked = true;
         }
         unusable::finish_setting_aside(config)?;
@@ -195,10 +186,10 @@ mod tests {
     use super::*;
 
     impl Supervisor {
-        /// Returns the pending task, with its fault if it is a wait.
-        pub(crate) fn take_task(&self) -> Option<Option<Fault>> {
+        /// Returns the pending task, with its finding if it is a wait.
+        pub(crate) fn take_task(&self) -> Option<Option<Finding>> {
             match self.task.send_replace(None)? {
-                Task::Wait(fault, _) => Some(Some(fault)),
+                Task::Wait(finding, _) => Some(Some(finding)),
                 Task::Restart | Task::Recover(..) => Some(None),
             }
         }

@@ -6,7 +6,7 @@ use super::log::ReadLog;
 use super::{DataDirError, Result};
 use crate::data::admission::conf_changes;
 use crate::data::advice::{replace_command, shell_word};
-use crate::{Cause, Classify};
+use crate::{Classify, Finding};
 
 /// A database that is further ahead of the WAL has a damaged index. If it is less far ahead, the WAL may have lost
 /// entries and a vote, so the member must not return with its id.
@@ -23,18 +23,17 @@ impl super::DataDir {
             )
         );
         let replace = replace_command(self.database.member_name());
-        let (kind, with_others): (fn(String) -> DataDirError, _) = match error.classify() {
-            Cause::DamagedDatabase => (
+        let without_log =
+            format!("run '{replace}', because a member cannot keep its id without an intact log");
+        let (kind, with_others): (fn(String) -> DataDirError, _) = match error.finding() {
+            Some(Finding::DamagedDatabase) => (
                 DataDirError::DamagedDatabase,
                 format!("start this one with --auto-repair or run '{replace}'"),
             ),
-            cause if cause == Cause::DamagedLog || is_incomplete => (
-                match error {
-                    DataDirError::FalseMembers(_) => DataDirError::FalseMembers,
-                    _ => DataDirError::DamagedLog,
-                },
-                format!("run '{replace}', because a member cannot keep its id without an intact log"),
-            ),
+            Some(Finding::FalseMembers) => (DataDirError::FalseMembers, without_log),
+            finding if finding == Some(Finding::DamagedLog) || is_incomplete => {
+                (DataDirError::DamagedLog, without_log)
+            }
             _ => return error,
         };
         let salvage = self.salvage_command();

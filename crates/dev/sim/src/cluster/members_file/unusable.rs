@@ -1,8 +1,7 @@
 //! Makes the files of a member unusable, in a run that has both a members file and damage.
 
 use disk::{Disk, MemDisk, Open};
-use membership::start::Fault;
-use replica::{Cause, Classify as _};
+use replica::{Classify as _, Finding};
 
 use super::host_of;
 use crate::boot::{self, BootError, WAL_DIR};
@@ -56,11 +55,11 @@ impl World {
         file.sync()?;
 
         match boot::boot_unchecked(&copy(&disk), member.identity, false, &mut self.rng, None)? {
-            Err(error) if error.classify() == Cause::DamagedLog => member.disk = disk,
+            Err(error) if error.finding() == Some(Finding::DamagedLog) => member.disk = disk,
             _ => return Ok(()),
         }
         self.trace(id, || format!("--- a {:?} record of the log is damaged", record.kind));
-        self.note_unusable(id, Fault::DamagedLog);
+        self.note_unusable(id, Finding::DamagedLog);
         Ok(())
     }
 
@@ -73,11 +72,11 @@ impl World {
 
         self.trace(id, || "--- the database is destroyed, and cannot be repaired".into());
         self.note_damaged_database(id);
-        self.note_unusable(id, Fault::DamagedDatabase);
+        self.note_unusable(id, Finding::DamagedDatabase);
         Ok(())
     }
 
-    fn note_unusable(&mut self, id: u64, fault: Fault) {
+    fn note_unusable(&mut self, id: u64, fault: Finding) {
         self.summary.unusable_volumes += 1;
         self.fleet.host(host_of(id)).losses += 1;
         self.members.entry(id).and_modify(|member| member.fault = Some(fault));

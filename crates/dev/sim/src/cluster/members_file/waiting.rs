@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use membership::start::{Action, Fault, Files, NewCluster, Objection, Situation, Table};
+use lifecycle::wait::{Action, Files, NewCluster, Objection, Situation, Table};
 use membership::{History, Listed};
 use replica::Finding;
 
@@ -39,7 +39,7 @@ fn listed(host: u64) -> Listed {
 
 impl World {
     /// Lets the host of a stopped member wait, because its files have this `fault`.
-    pub fn begin_wait(&mut self, id: u64, fault: Fault) {
+    pub fn begin_wait(&mut self, id: u64, fault: Finding) {
         let files = self.inspect_files(id, fault);
         self.trace(id, || format!("--- waits with {files:?}"));
         let task = &mut self.fleet.host(host_of(id)).task;
@@ -48,22 +48,20 @@ impl World {
     }
 
     /// Describes the files as `engine/src/bootstrap/unusable.rs` does.
-    fn inspect_files(&self, id: u64, fault: Fault) -> Files {
+    fn inspect_files(&self, id: u64, fault: Finding) -> Files {
         // A power loss that is scheduled must not fail these reads.
         let disk = self.members[&id].disk.copy_after_crash(id);
         let database = boot::database(&disk);
         let mut history = History::of_log(&wal::Wreck::read(&disk, WAL_DIR.as_ref()).unwrap_or_default());
         history.beginning.origin = database.origin(WAL_DIR.as_ref());
         history.beginning.first_request = database.stored_history();
-        if fault == Fault::DamagedLog
+        if fault == Finding::DamagedLog
             && let Ok(Ok(stored)) = database.open().map(|backend| store::Inspection::of(&backend))
         {
             history.add_database(&stored, &member_info(host_of(id)).name);
         }
 
-        let is_disputed =
-            database.stored_findings().is_ok_and(|findings| findings.contains(&Finding::Disputed));
-        Files::Unusable(if is_disputed && fault != Fault::Removed { Fault::Conflict } else { fault }, history)
+        Files::unusable(fault, &database.stored_findings().unwrap_or_default(), history)
     }
 
     /// Returns what a host knows before it asks the others.
@@ -108,7 +106,7 @@ impl World {
     pub(super) fn follow_start_table(&mut self, host: u64) -> Result<Phase, String> {
         let id = self.fleet.hosts[&host].id;
         if self.fleet.hosts[&host].has_data && !self.fleet.hosts[&host].task.waiting.has_unusable_files() {
-            self.begin_wait(id, Fault::Removed);
+            self.begin_wait(id, Finding::Removed);
         }
         if self.needs_operator(host) {
             self.trace(id, || "--- the operator empties the volume".into());
@@ -181,7 +179,7 @@ impl World {
     fn needs_operator(&self, host: u64) -> bool {
         let own = &self.fleet.hosts[&host];
         let Files::Unusable(fault, history) = &own.task.waiting.files else { return false };
-        let is_unclear = *fault == Fault::Conflict || history.id.is_none();
+        let is_unclear = fault.is_conflict() || history.id.is_none();
         is_unclear && !self.faults_enabled && self.has_intact_quorum_without(own.id)
     }
 

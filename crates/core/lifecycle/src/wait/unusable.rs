@@ -1,7 +1,9 @@
 //! The rows for a member that cannot run on its files.
 
-use super::{Action, Fault, Situation, Table};
-use crate::{Data, History, List, Relation, rescue};
+use membership::{Data, History, List, Relation, rescue};
+use replica::Finding;
+
+use super::{Action, Situation, Table};
 
 const CONFLICT: &str = "it may have committed writes that the leader lacks, so it is neither repaired nor replaced. Copy its \
                         files before any restart, after which the leader may overwrite them. If the others have the right \
@@ -15,39 +17,41 @@ impl Table {
         &mut self,
         now_ms: u64,
         situation: &Situation,
-        fault: Fault,
+        finding: Finding,
         history: &History,
     ) -> Action {
         // A recovery removes the others and counts the entries anew, so their logs cannot be compared with its own.
-        let relation = history.compare(&situation.answers).filter(|_| fault != Fault::Removed);
+        let relation = history.compare(&situation.answers).filter(|_| finding != Finding::Removed);
         self.has_seen_conflict |= relation == Some(Relation::Conflicts);
-        if self.may_have_healed(now_ms, situation, fault) {
+        if self.may_have_healed(now_ms, situation, finding) {
             return Action::Restart;
         }
-        if fault == Fault::Moved && is_move_stored(situation, history) {
+        if finding == Finding::Moved && is_move_stored(situation, history) {
             return Action::AcceptMove;
         }
         let Some(list) = situation.own_list() else { return Action::Wait(situation.explain_list()) };
 
-        let wait = |advice: &str| Action::Wait(format!("{}; {advice}", fault.text()));
-        match fault {
-            Fault::Unmounted => return wait("mount it, and the member goes on"),
-            Fault::Moved if situation.updates_peer_urls => {
+        let wait = |advice: &str| Action::Wait(format!("{}; {advice}", finding.summary()));
+        let is_salvageable =
+            matches!(finding, Finding::DamagedDatabase | Finding::DamagedLog) || finding.is_conflict();
+        match finding {
+            Finding::Unmounted => return wait("mount it, and the member goes on"),
+            Finding::Moved if situation.updates_peer_urls => {
                 return wait("list its new URLs in the members file, and --update-peer-urls takes effect");
             }
-            Fault::Moved => return wait(MOVED),
-            Fault::Unclear => return wait("the error in its log says what to do"),
-            Fault::DamagedDatabase | Fault::DamagedLog | Fault::Conflict if situation.has_only_copy(list) => {
+            Finding::Moved => return wait(MOVED),
+            Finding::Refused | Finding::SecondCluster => return wait("the error in its log says what to do"),
+            _ if is_salvageable && situation.has_only_copy(list) => {
                 let by_hand = || {
                     wait(
                         "no other member has the data, so run 'etcdutl salvage' as the error in its log says",
                     )
                 };
-                return salvage(situation, fault.text()).unwrap_or_else(by_hand);
+                return salvage(situation, finding.summary()).unwrap_or_else(by_hand);
             }
-            Fault::Conflict => return wait(CONFLICT),
+            _ if !finding.is_replaceable() => return wait(CONFLICT),
             _ if self.has_seen_conflict || relation == Some(Relation::Behind) => return wait(CONFLICT),
-            Fault::DamagedDatabase | Fault::DamagedLog | Fault::Outdated | Fault::Removed => {}
+            _ => {}
         }
 
         let Some(id) = history.id else {
@@ -55,10 +59,10 @@ impl Table {
                 "its files do not tell their cluster. If the others have a quorum, give it an empty data directory",
             );
         };
-        let action = match (confirm_removal(situation, list, history, id), fault) {
+        let action = match (confirm_removal(situation, list, history, id), finding) {
             (Some(Ok(())), _) => Action::SetAside(id),
             (Some(Err(advice)), _) => return wait(advice),
-            (None, Fault::Removed) => {
+            (None, Finding::Removed) => {
                 return wait(
                     "no listed member that has a leader confirms that; start the others. If they were restored, or are not \
                      listed, give this one an empty data directory",
@@ -80,7 +84,7 @@ impl Table {
                 let progress = situation.explain_cluster().unwrap_or_default();
                 Action::AskForReplacement {
                     id,
-                    reason: format!("{}, so it asks to be replaced; {progress}", fault.text()),
+                    reason: format!("{}, so it asks to be replaced; {progress}", finding.summary()),
                 }
             }
         };
@@ -89,7 +93,7 @@ impl Table {
     }
 
     /// Returns whether another start may succeed on the same files.
-    fn may_have_healed(&mut self, now_ms: u64, situation: &Situation, fault: Fault) -> bool {
+    fn may_have_healed(&mut self, now_ms: u64, situation: &Situation, finding: Finding) -> bool {
         let newest =
             situation.answers.running().max_by_key(|(_, running)| (running.leader != 0, running.log_end));
         let leader = newest.map_or(0, |(_, running)| running.leader);
@@ -100,20 +104,22 @@ impl Table {
         let is_overdue = waited_ms >= 2 * self.hold_ms;
         // Go etcd does not report its leader.
         let has_cluster_changed = has_leader_changed || leader == 0 && is_overdue;
-        match fault {
+        let is_contradicted = finding == Finding::LeaderExpectsEntries || finding.is_conflict();
+        match finding {
             // Any other member could become a leader whose snapshot overwrites the files.
-            Fault::Outdated | Fault::Conflict if self.has_seen_conflict => {
+            _ if is_contradicted && self.has_seen_conflict => {
                 situation.own_list().is_some_and(|list| situation.has_only_copy(list))
             }
             // Only a leader wins a quarrel, and the next one may judge otherwise.
-            Fault::Outdated | Fault::Conflict => has_cluster_changed,
-            Fault::DamagedDatabase if !situation.repairs || self.has_seen_conflict => false,
+            _ if is_contradicted => has_cluster_changed,
+            Finding::DamagedDatabase if !situation.repairs || self.has_seen_conflict => false,
             // A leader that can replace this member has done so before the repair is overdue.
-            Fault::DamagedDatabase => newest.is_some() && (has_leader_changed || is_overdue),
-            Fault::Unclear => is_overdue,
+            Finding::DamagedDatabase => newest.is_some() && (has_leader_changed || is_overdue),
+            // Each start checks the files, and asks the other cluster, again.
+            Finding::Refused | Finding::SecondCluster => is_overdue,
             // A name that did not resolve may have the stored address.
-            Fault::Moved => is_overdue || situation.updates_peer_urls && is_move_listed(situation),
-            Fault::DamagedLog | Fault::Removed | Fault::Unmounted => false,
+            Finding::Moved => is_overdue || situation.updates_peer_urls && is_move_listed(situation),
+            _ => false,
         }
     }
 }

@@ -22,11 +22,11 @@ mod situation;
 mod tests;
 mod unusable;
 
+use membership::rescue::{self, Approval};
+use membership::{List, Listed};
 use store::Member;
 
-pub use self::situation::{Fault, Files, NewCluster, Objection, Restorable, Situation};
-use crate::rescue::{self, Approval};
-use crate::{List, Listed};
+pub use self::situation::{Files, NewCluster, Objection, Restorable, Situation};
 
 /// The most callers that are asked in return in one round, or remembered.
 pub const CALLERS_MAX: usize = 16;
@@ -76,7 +76,7 @@ pub struct Table {
 }
 
 impl Table {
-    /// `hold_ms` is [`crate::HOLD_MS`], except in a simulation.
+    /// `hold_ms` is [`membership::HOLD_MS`], except in a simulation.
     pub fn new(hold_ms: u64) -> Table {
         Table {
             hold_ms,
@@ -98,7 +98,7 @@ impl Table {
         self.observe(situation);
         let action = match &situation.files {
             Files::Empty | Files::Incomplete => self.for_missing_log(situation),
-            Files::Unusable(fault, history) => self.for_unusable(now_ms, situation, *fault, history),
+            Files::Unusable(finding, history) => self.for_unusable(now_ms, situation, *finding, history),
         };
         self.assert_invariants(situation, &action);
         action
@@ -128,7 +128,7 @@ impl Table {
     /// Checks what no row may break, whatever the files and the others say.
     fn assert_invariants(&self, situation: &Situation, action: &Action) {
         let Situation { files, answers, .. } = situation;
-        let may_be_replaced = matches!(files, Files::Unusable(fault, _) if fault.is_replaceable());
+        let may_be_replaced = matches!(files, Files::Unusable(finding, _) if finding.is_replaceable());
         let is_approved = |approval: &Approval| situation.approval == Some(Ok(approval.clone()));
         let others_are_empty = || {
             situation

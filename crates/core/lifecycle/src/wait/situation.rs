@@ -1,9 +1,9 @@
 //! What a member that does not serve knows, and what it tells the others.
 
+use membership::rescue::Approval;
+use membership::{Answers, Bootstrap, History, List, Listed, Report, State};
+use replica::Finding;
 use store::Member;
-
-use crate::rescue::Approval;
-use crate::{Answers, Bootstrap, History, List, Listed, Report, State};
 
 /// What a member has on its disk.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -14,50 +14,19 @@ pub enum Files {
     /// A database, but no log.
     Incomplete,
     /// Files on which it cannot run.
-    Unusable(Fault, History),
+    Unusable(Finding, History),
 }
 
-/// Why a member cannot run on its files.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fault {
-    /// The database is damaged, and `--auto-repair` is off or has failed.
-    DamagedDatabase,
-    /// The log is damaged.
-    DamagedLog,
-    /// The log lacks entries that the member has acknowledged.
-    Outdated,
-    /// The cluster has removed the member.
-    Removed,
-    /// The files may have writes that the cluster lacks.
-    Conflict,
-    /// The volume that should have them is not mounted.
-    Unmounted,
-    /// They belong to a member with other peer URLs, and may be a copy.
-    Moved,
-    /// Only a person can tell what is wrong, as after an interrupted rescue.
-    Unclear,
-}
-
-impl Fault {
-    /// Returns whether a new member may take the place of one with this fault.
-    pub(super) fn is_replaceable(self) -> bool {
-        match self {
-            Fault::DamagedDatabase | Fault::DamagedLog | Fault::Outdated | Fault::Removed => true,
-            Fault::Conflict | Fault::Unmounted | Fault::Moved | Fault::Unclear => false,
-        }
-    }
-
-    /// Returns the fault in words, without keys or paths.
-    pub fn text(self) -> &'static str {
-        match self {
-            Fault::DamagedDatabase => "its database is damaged",
-            Fault::DamagedLog => "its log is damaged",
-            Fault::Outdated => "its data directory is an older copy",
-            Fault::Removed => "it was removed from its cluster",
-            Fault::Conflict => "its history conflicts with that of the other members",
-            Fault::Unmounted => "its volume is not mounted",
-            Fault::Moved => "its peer URLs differ from those in its data",
-            Fault::Unclear => "a check has refused its files",
+impl Files {
+    /// Describes files that have `finding`, and the `stored` findings of earlier runs.
+    pub fn unusable(finding: Finding, stored: &[Finding], history: History) -> Files {
+        // Damage must not lead to the replacement of files that may be the right ones.
+        let is_conflict = stored.iter().any(|stored| stored.is_conflict());
+        match finding {
+            Finding::DamagedDatabase | Finding::DamagedLog | Finding::LeaderExpectsEntries if is_conflict => {
+                Files::Unusable(Finding::Conflict, history)
+            }
+            _ => Files::Unusable(finding, history),
         }
     }
 }
@@ -156,10 +125,12 @@ impl Situation {
         let state = match &self.files {
             Files::Empty => State::Empty,
             Files::Incomplete => State::Incomplete,
-            Files::Unusable(fault, _) => State::Unusable { reason: fault.text().into(), replace },
+            Files::Unusable(finding, _) => State::Unusable { reason: finding.summary().into(), replace },
         };
         let bootstrap = match (&self.files, &self.new_cluster, &self.objection) {
-            (Files::Unusable(fault, _), _, _) => Bootstrap::Objects(format!("{}; see its log", fault.text())),
+            (Files::Unusable(finding, _), _, _) => {
+                Bootstrap::Objects(format!("{}; see its log", finding.summary()))
+            }
             (_, None, _) => Bootstrap::Objects(self.explain_list()),
             (_, Some(_), Some(objection)) => Bootstrap::Objects(objection.text().into()),
             (Files::Incomplete, Some(_), None) => Bootstrap::Objects("it has a database, but no log".into()),
@@ -193,6 +164,6 @@ impl Situation {
     /// Returns whether no other member is known to run, and all of the list say that they are empty.
     pub(super) fn has_only_copy(&self, list: &List) -> bool {
         self.answers.running().next().is_none()
-            && crate::rescue::not_empty(&self.name, list, &self.answers).is_none()
+            && membership::rescue::not_empty(&self.name, list, &self.answers).is_none()
     }
 }

@@ -1,7 +1,8 @@
 //! The rows for a member without a log.
 
+use membership::{Answer, Bootstrap, List, Listed, Report, State, rescue};
+
 use super::{Action, Files, NewCluster, Objection, Restorable, Situation, Table, unusable};
-use crate::{Answer, Bootstrap, List, Listed, Report, State, rescue};
 
 /// The name of a member, and its report or why there is none.
 type Statement<'a> = (&'a str, Result<&'a Report, String>);
