@@ -120,8 +120,10 @@ pub enum Action {
     },
 }
 
+type Draw = fn(&mut Mix) -> Action;
+
 /// Each kind of action, with its usual weight.
-const KINDS: [(u32, fn(&mut Mix) -> Action); 12] = [
+const KINDS: [(u32, Draw); 12] = [
     (20, |mix| Action::Op(mix.simple_op())),
     (40, |mix| Action::Op(mix.txn(2))),
     (4, |mix| Action::Compact { age: mix.rng.i64(-1..4) }),
