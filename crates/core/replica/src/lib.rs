@@ -26,7 +26,6 @@
 //! | [`Installation`] | passes a received snapshot to the node, and keeps its database if the node accepts it |
 //! | [`Comparison`] | decides whether the data of a member differs from that of a quorum |
 //! | [`Schedule`] | decides when to compare, and when to stop for a repair |
-//! | [`Recovery`] | decides whether a stopped member repairs, starts or ends |
 //! | [`Repair`] | replaces a damaged database with a copy from a quorum |
 //!
 //! [`DataDir`] creates or reads the files when a member starts. [`Stage::STOP_ORDER`] is the order in which it stops.
@@ -91,6 +90,5 @@ pub use upkeep::compaction::{AutoCompaction, RetainedRevisions};
 pub use upkeep::compaction_pace::CompactionPace;
 pub use upkeep::comparison::{Agreement, Comparison, PinRequest, Pinned, Rendezvous, Roll, Verdict};
 pub use upkeep::own_alarm::{OriginFile, OwnAlarm};
-pub use upkeep::recovery::{Obstacle, Recovery, RecoveryStep};
 pub use upkeep::schedule::{Duty, Schedule};
 pub use upkeep::space::{SpaceAction, SpaceKeeper, SpaceLimits, SpaceState, Turn};

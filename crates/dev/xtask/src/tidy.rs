@@ -115,7 +115,10 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
             "wal",
         ],
     ),
-    ("member", &["lifecycle", "engine", "logging", "replica", "service", "settings", "tls", "upkeep"]),
+    (
+        "member",
+        &["disk", "lifecycle", "engine", "logging", "replica", "service", "settings", "tls", "upkeep"],
+    ),
     ("proxy", &["cli", "client", "golang", "grpc", "http2", "introspect", "logging", "proto", "tls"]),
     ("server", &["member", "proxy", "cli", "logging", "disk", "golang", "initial", "store", "tls"]),
     ("balsa", &["member", "client", "golang", "proto", "tls"]),

@@ -4,7 +4,12 @@
 //! A member owns its threads, metrics and files, so a process can run several and start them again. It installs no
 //! signal handler, allocator or panic hook, and never ends the process: a fatal error is an [`End`].
 
+mod caller;
+#[cfg(test)]
+mod outcome_tests;
 mod running;
+mod runtime;
+mod steps;
 mod wiring;
 
 pub use engine::bootstrap::{Error as BootstrapError, StartError};

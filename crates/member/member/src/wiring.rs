@@ -7,14 +7,14 @@ use engine::end::End;
 use engine::{Hooks, Host, Life, lifecycle_log, listeners, resources};
 use service::{AuditLog, Member, Tokens, Tracer};
 use settings::Settings;
-use upkeep::{Repairer, Supervisor, Upkeep};
+use upkeep::{Stops, Upkeep};
 
 /// Opens listeners and files, and starts the threads. Must be called inside a runtime.
 pub async fn start(
     mut config: Settings,
     host: Host,
-    repairer: &mut Repairer,
-    supervisor: &Supervisor,
+    stops: &Stops,
+    is_move_accepted: bool,
 ) -> Result<(Life, Arc<Member>), Error> {
     resources::resolve(&mut config);
     let tokens = Arc::new(Tokens::new(&config).map_err(Error::other)?);
@@ -27,7 +27,7 @@ pub async fn start(
             on_token_change: Arc::new(move |change| observer.observe(change)),
             holds_log: upkeep.holds_log(),
             backup_has_history: Upkeep::backup_probe(&config),
-            is_move_accepted: supervisor.is_move_accepted(),
+            is_move_accepted,
         };
         let mut on_bound = || tracer = Tracer::start(&config.tracing);
         let mut life = Life::start(config.clone(), host, hooks, &mut on_bound).await?;
@@ -39,7 +39,7 @@ pub async fn start(
                 return Err(Error::other(error));
             }
         };
-        let features = upkeep.features(&engine, repairer, supervisor);
+        let features = upkeep.features(&engine, stops);
         let member = Arc::new(Member::new(engine, tokens, audit, tracer, features.clone()));
         life.attach(member.clone());
         features.into_iter().for_each(|feature| life.attach(feature));

@@ -5,8 +5,6 @@ mod backup;
 mod faults;
 mod integrity;
 mod members;
-#[cfg(test)]
-mod outcome_tests;
 mod sender;
 mod space;
 
@@ -17,14 +15,26 @@ use engine::bootstrap::{BackupContent, StartError};
 use engine::{Engine, Feature};
 use objects::Remote;
 use settings::Settings;
+use tokio::sync::Notify;
 
 use self::backup::Backup;
 use faults::Faults;
 use integrity::Integrity;
 pub use integrity::repair::Repairer;
 use members::Members;
-pub use members::stopped::Supervisor;
+pub use members::stopped;
 use space::Space;
+use stopped::Recoveries;
+
+/// Lets the features stop a run.
+pub struct Stops {
+    /// See [`lifecycle::Table::repair_delay_ms`].
+    pub repair_delay_ms: u64,
+    /// Notified when the member must stop for a repair.
+    pub repair: Arc<Notify>,
+    /// Gets an approved recovery.
+    pub recoveries: Arc<Recoveries>,
+}
 
 /// What the features open before the engine starts, so that wrong settings leave no data directory behind.
 pub struct Upkeep {
@@ -62,13 +72,8 @@ impl Upkeep {
     }
 
     /// Returns all features, in the order of their fields on the health page.
-    pub fn features(
-        self,
-        engine: &Arc<Engine>,
-        repairer: &mut Repairer,
-        supervisor: &Supervisor,
-    ) -> Vec<Arc<dyn Feature>> {
-        let integrity = Arc::new(Integrity::new(engine.clone(), repairer));
+    pub fn features(self, engine: &Arc<Engine>, stops: &Stops) -> Vec<Arc<dyn Feature>> {
+        let integrity = Arc::new(Integrity::new(engine.clone(), stops.repair_delay_ms, stops.repair.clone()));
         let backup = Arc::new(Backup::new(engine.clone(), integrity.clone(), self.backup_store));
         let mut features: Vec<Arc<dyn Feature>> = vec![
             Arc::new(Space::new(engine.clone())),
@@ -77,7 +82,7 @@ impl Upkeep {
             Arc::new(Faults::new(engine.clone())),
         ];
         if !engine.config().members_file.is_empty() {
-            features.push(Arc::new(Members::new(engine.clone(), supervisor.clone())));
+            features.push(Arc::new(Members::new(engine.clone(), stops.recoveries.clone())));
         }
         features
     }

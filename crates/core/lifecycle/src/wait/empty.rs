@@ -2,12 +2,12 @@
 
 use membership::{Answer, Bootstrap, List, Listed, Report, State, rescue};
 
-use super::{Action, Files, NewCluster, Objection, Restorable, Situation, Table, unusable};
+use super::{Action, Files, NewCluster, Objection, Restorable, Situation, Waiter, unusable};
 
 /// The name of a member, and its report or why there is none.
 type Statement<'a> = (&'a str, Result<&'a Report, String>);
 
-impl Table {
+impl Waiter {
     pub(super) fn for_missing_log(&self, situation: &Situation) -> Action {
         let Some(new) = &situation.new_cluster else { return Action::Wait(situation.explain_list()) };
         let statements = self.statements(situation);

@@ -1,4 +1,4 @@
-//! The table of a member that does not serve yet. The first row that applies decides.
+//! The rows for a member that waits. It asks the others in rounds, and the first row that applies decides.
 //!
 //! | its files | it sees | it does |
 //! |---|---|---|
@@ -59,8 +59,8 @@ pub enum Action {
     Salvage(Approval),
 }
 
-/// Remembers what earlier rounds of one wait have shown.
-pub struct Table {
+/// Applies the rows, and remembers what earlier rounds of one wait have shown.
+pub struct Waiter {
     hold_ms: u64,
     /// The list of the last round.
     list: Option<List>,
@@ -75,10 +75,10 @@ pub struct Table {
     has_seen_conflict: bool,
 }
 
-impl Table {
+impl Waiter {
     /// `hold_ms` is [`membership::HOLD_MS`], except in a simulation.
-    pub fn new(hold_ms: u64) -> Table {
-        Table {
+    pub fn new(hold_ms: u64) -> Waiter {
+        Waiter {
             hold_ms,
             list: None,
             running_callers: Vec::new(),

@@ -102,7 +102,7 @@ fn situation(files: Files, answers: &[Answer]) -> Situation {
 
 #[track_caller]
 fn expect(situation: &Situation, expected: Expected) {
-    match (Table::new(HOLD_MS).decide(0, situation), expected) {
+    match (Waiter::new(HOLD_MS).decide(0, situation), expected) {
         (action, Does(expected)) => assert_eq!(action, expected),
         (Action::Wait(reason), Waits(part)) => assert!(reason.contains(part), "{reason} lacks {part}"),
         (Action::AskForReplacement { id, .. }, Asks) => assert_eq!(id, 1),
@@ -214,11 +214,11 @@ fn removed_member_needs_the_word_of_its_own_cluster() {
 
 #[test]
 fn conflict_is_remembered_after_the_leader_has_overtaken_the_member() {
-    let mut table = Table::new(HOLD_MS);
+    let mut waiter = Waiter::new(HOLD_MS);
     for last_index in [39, 45] {
         let answer = leader(|leader| leader.log_end = (2, last_index));
         assert!(matches!(
-            table.decide(0, &situation(unusable(Finding::DamagedLog), &[answer])),
+            waiter.decide(0, &situation(unusable(Finding::DamagedLog), &[answer])),
             Action::Wait(_)
         ));
     }
@@ -227,9 +227,9 @@ fn conflict_is_remembered_after_the_leader_has_overtaken_the_member() {
 #[test]
 fn repair_goes_first_when_the_others_return() {
     for repairs in [false, true] {
-        let mut table = Table::new(HOLD_MS);
+        let mut waiter = Waiter::new(HOLD_MS);
         let mut decide = |now_ms, answer| {
-            table.decide(
+            waiter.decide(
                 now_ms,
                 &Situation { repairs, ..situation(unusable(Finding::DamagedDatabase), &[answer]) },
             )

@@ -3,7 +3,7 @@
 use membership::{Data, History, List, Relation, rescue};
 use replica::Finding;
 
-use super::{Action, Situation, Table};
+use super::{Action, Situation, Waiter};
 
 const CONFLICT: &str = "it may have committed writes that the leader lacks, so it is neither repaired nor replaced. Copy its \
                         files before any restart, after which the leader may overwrite them. If the others have the right \
@@ -12,7 +12,7 @@ const MOVED: &str = "it calls no member and writes no backup, because it may be 
                      first. Then, as after a change of the addresses or of TLS, list the new URLs, and restart all members \
                      together with --update-peer-urls. If the change was a mistake, take it back";
 
-impl Table {
+impl Waiter {
     pub(super) fn for_unusable(
         &mut self,
         now_ms: u64,

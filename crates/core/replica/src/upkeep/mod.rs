@@ -4,6 +4,5 @@ pub mod compaction;
 pub mod compaction_pace;
 pub mod comparison;
 pub mod own_alarm;
-pub mod recovery;
 pub mod schedule;
 pub mod space;

@@ -1,12 +1,13 @@
-//! Runs the [`Schedule`] and the [`Recovery`] of each member, as `--auto-repair` does, and checks their decisions.
+//! Runs the [`Schedule`] and the repairs of each member, as `--auto-repair` does, and checks their decisions.
 use std::collections::BTreeMap;
 use std::sync::{Arc, mpsc};
 
+use lifecycle::{Event, RepairFailure, Step};
 use node::Input;
 use raft::{Index, Term};
 use replica::{
-    Comparison, Duty, Finding, Obstacle, PinRequest, Pinned, ReceivedDatabase, Recovery, RecoveryStep,
-    Rendezvous, Roll, Schedule, Standing, Verdict,
+    Comparison, Duty, Finding, PinRequest, Pinned, ReceivedDatabase, Rendezvous, Roll, Schedule, Standing,
+    Verdict,
 };
 
 use super::damage::change_urls;
@@ -26,8 +27,6 @@ pub(super) struct Integrity {
     pub idle_until_ms: u64,
     /// With the time of the start. `None` while the member is stopped.
     schedule: Option<(Schedule, u64)>,
-    /// `None` while there is no process. A stop for a repair does not end the process.
-    program: Option<Program>,
     round: Option<Round>,
     rendezvous: Rendezvous,
     repairs: u64,
@@ -35,12 +34,6 @@ pub(super) struct Integrity {
     had_bad_source: bool,
     /// Whether the member has saved a suspect standing. Only a copy or a comparison may end that.
     must_stay_suspect: bool,
-}
-
-struct Program {
-    recovery: Recovery,
-    step: RecoveryStep,
-    has_served: bool,
 }
 
 /// A running comparison.
@@ -57,7 +50,7 @@ impl Integrity {
     pub fn process_ended(&mut self, id: u64, is_own: bool) {
         self.round.iter_mut().for_each(|round| drop(round.pins.remove(&id)));
         if is_own {
-            (self.schedule, self.program, self.round) = (None, None, None);
+            (self.schedule, self.round) = (None, None);
         }
     }
 
@@ -89,21 +82,6 @@ impl World {
         Some(self.powered_process(id)?.applier.database().standing())
     }
 
-    /// Begins the program of a member unless it runs. Returns whether a repair comes before the start.
-    pub fn is_repairing(&mut self, id: u64) -> bool {
-        let (now_ms, mutation, disk) = (self.now_ms(), self.mutation, self.members[&id].disk.clone());
-        let has_members_file = self.fleet.is_used();
-        let Some(integrity) = self.integrity(id) else { return false };
-        let program = integrity.program.get_or_insert_with(|| {
-            let mut recovery = Recovery::new(has_members_file);
-            recovery.inject(mutation);
-            let needs_copy = boot::database(&disk).needs_copy();
-            let step = if needs_copy { recovery.found_damage(now_ms) } else { RecoveryStep::Start };
-            Program { recovery, step, has_served: false }
-        });
-        program.step != RecoveryStep::Start
-    }
-
     /// If a repair has installed a copy since the last start, returns whether its source was intact.
     pub fn finish_repair(&mut self, id: u64) -> Option<bool> {
         let last_s = boot::database(&self.members[&id].disk).last_repair_s();
@@ -117,56 +95,36 @@ impl World {
     /// Begins the schedule of a member that has started, and checks that it remembers its verdict.
     pub fn begin_schedule(&mut self, id: u64) -> Result<(), String> {
         let (now_ms, saved) = (self.now_ms(), boot::database(&self.members[&id].disk).load_standing());
-        let Some(Integrity { program: Some(program), schedule, must_stay_suspect, .. }) = self.integrity(id)
-        else {
-            return Ok(());
-        };
+        let delay_ms = self.members[&id].program.as_ref().map(|program| program.table.repair_delay_ms());
+        let Some(Integrity { schedule, must_stay_suspect, .. }) = self.integrity(id) else { return Ok(()) };
         if std::mem::take(must_stay_suspect) && saved.is_ok_and(|own| !own.is_suspect() && !own.is_copy) {
             return Err(format!("member {id} has forgotten that its data is suspect"));
         }
-        program.has_served = true;
-        *schedule = Some((Schedule::new(id, Some(program.recovery.started())), now_ms));
+        *schedule = Some((Schedule::new(id, delay_ms), now_ms));
         Ok(())
     }
 
     /// Handles a start or a step that has failed because of damage.
-    pub fn met_damage(&mut self, id: u64, cause: Finding, reason: &str) -> Result<(), String> {
+    pub fn met_damage(&mut self, id: u64, finding: Finding, reason: &str) -> Result<(), String> {
         self.notice_adopted_damage(id);
         if !self.is_damaged(id) || self.finish_repair(id).is_some() {
             return Err(format!("the intact member {id} is accused: {reason}"));
         }
         self.trace(id, || format!("--- needs a repair: {reason}"));
         self.summary.found_by_error += 1;
-        let Some(process) = &self.members[&id].process else {
-            return self.recover(id, |recovery, now_ms| recovery.start_failed(now_ms, Some(cause)));
-        };
-        let _ = process.applier.database().mark_unreadable();
-        self.recover(id, |recovery, now_ms| recovery.member_failed(now_ms, Some(cause)))
+        if let Some(process) = &self.members[&id].process {
+            let _ = process.applier.database().mark_unreadable();
+        }
+        self.handle_damage(id, self.failure_of(id, finding))
     }
 
-    /// Stops the member if it runs, and lets its [`Recovery`] decide what follows.
-    fn recover(
-        &mut self,
-        id: u64,
-        decide: impl FnOnce(&mut Recovery, u64) -> RecoveryStep,
-    ) -> Result<(), String> {
-        let Some(mut program) = self.integrity(id).and_then(|integrity| integrity.program.take()) else {
-            return Ok(());
-        };
-        self.end_process(id);
-        let has_tried = program.step != RecoveryStep::Start;
-        program.step = decide(&mut program.recovery, self.now_ms());
-        self.trace(id, || format!("--- is stopped; next: {:?}", program.step));
-        if program.step == RecoveryStep::End && has_tried && self.fleet.is_used() {
-            self.begin_wait(id, Finding::DamagedDatabase);
-            return Ok(());
-        }
-        match (program.step, self.integrity(id)) {
-            (RecoveryStep::End, _) if program.has_served || !has_tried => {
-                return Err(format!("damage ends member {id}, which was serving or has tried no repair"));
-            }
-            (RecoveryStep::End, _) | (_, None) => {}
-            (_, Some(integrity)) => integrity.program = Some(program),
+    /// Follows the table, and checks that damage ends only a program that has tried a repair, and has never served.
+    fn handle_damage(&mut self, id: u64, event: Event) -> Result<(), String> {
+        let Some(exited) = self.follow_table(id, event) else { return Ok(()) };
+        // With a members file, only a version that seems too new ends a program.
+        let was_serving = exited.started_ms.is_some() && !self.fleet.is_used();
+        if was_serving || !matches!(event, Event::Repaired(_)) {
+            return Err(format!("damage ends member {id}, which was serving or has tried no repair"));
         }
         Ok(())
     }
@@ -180,6 +138,7 @@ impl World {
         // Stands for the compactions whose hash is not confirmed, and for the hour.
         let (own, is_requested) =
             (self.standing(id), self.rng.once_in(if self.faults_enabled { 1500 } else { 100 }));
+        let step = self.members[&id].program.as_ref().map(|program| program.step);
         let Some(integrity) = self.integrity(id) else { return Ok(()) };
         if is_requested {
             integrity.request();
@@ -188,18 +147,16 @@ impl World {
             let round = integrity.round.take_if(|round| round.until_ms <= now_ms);
             return round.map_or(Ok(()), |round| self.finish_comparison(id, round));
         }
-        let duty = match (&mut integrity.schedule, &own, &integrity.program) {
+        let duty = match (&mut integrity.schedule, &own, step) {
             (Some((schedule, started_ms)), Some(own), _) if integrity.idle_until_ms <= now_ms => {
                 schedule.next(now_ms - *started_ms, own)
             }
-            (None, _, Some(Program { step: RecoveryStep::Repair(at_ms), .. })) if *at_ms <= now_ms => {
-                Some(Duty::Compare)
-            }
+            (None, _, Some(Step::Repair(at_ms))) if at_ms <= now_ms => Some(Duty::Compare),
             _ => None,
         };
         match duty {
             Some(Duty::Compare) if self.members[&id].fault.is_some() => {
-                self.recover(id, |recovery, now_ms| recovery.attempted(now_ms, Err(Obstacle::Local)))?;
+                self.handle_damage(id, Event::Repaired(Err(RepairFailure::Local)))?;
             }
             Some(Duty::Compare) => self.begin_comparison(id, own)?,
             Some(Duty::Repair) => self.stop_for_repair(id)?,
@@ -254,7 +211,7 @@ impl World {
         if self.faults_enabled && self.rng.once_in(2) {
             self.cramp_disk(id);
         }
-        self.recover(id, Recovery::found_damage)
+        self.handle_damage(id, Event::StoppedForRepair)
     }
 
     fn begin_comparison(&mut self, id: u64, own: Option<Standing>) -> Result<(), String> {
@@ -363,7 +320,7 @@ impl World {
         pins: &BTreeMap<u64, Pinned>,
     ) -> Result<(), String> {
         let Some(agreed) = comparison.agreement().filter(|agreed| !agreed.sources.is_empty()) else {
-            return self.recover(id, |recovery, now_ms| recovery.attempted(now_ms, Err(Obstacle::NoCopy)));
+            return self.handle_damage(id, Event::Repaired(Err(RepairFailure::NoCopy)));
         };
         let source = *self.rng.pick(&agreed.sources);
         let copy = pins[&source].copy.as_ref().ok_or("no copy was pinned")?;
@@ -393,6 +350,6 @@ impl World {
         if self.faults_enabled && has_crashed && self.rng.once_in(2) {
             self.crash_soon(id);
         }
-        self.recover(id, |recovery, now_ms| recovery.attempted(now_ms, result.map_err(|_| Obstacle::NoCopy)))
+        self.handle_damage(id, Event::Repaired(result.map_err(|_| RepairFailure::NoCopy)))
     }
 }

@@ -4,6 +4,7 @@ use disk::MemDisk;
 use replica::Finding;
 
 use super::ailments::Delay;
+use super::program::Program;
 use crate::boot::Identity;
 use crate::log_model::LogModel;
 use crate::process::{Action, File, Process};
@@ -21,6 +22,8 @@ pub(super) enum Departure {
 pub(super) struct Member {
     pub identity: Identity,
     pub disk: MemDisk,
+    /// A stop for a repair ends the process, but not the program.
+    pub program: Option<Program>,
     pub process: Option<Process>,
     pub log_model: LogModel,
     /// Time of the next start.
@@ -50,6 +53,7 @@ impl Member {
         Member {
             identity,
             disk: MemDisk::new(seed),
+            program: None,
             process: None,
             log_model: LogModel::default(),
             starts_ms,

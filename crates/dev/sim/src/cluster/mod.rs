@@ -19,6 +19,7 @@ mod members_file;
 mod membership;
 mod messages;
 mod network;
+mod program;
 mod quota;
 mod raw_damage;
 mod sick_minority;

@@ -183,7 +183,7 @@ impl World {
     }
 
     fn start(&mut self, id: u64) -> Result<(), String> {
-        if !self.fleet.may_start(id, self.now_ms()) || self.is_repairing(id) {
+        if !self.fleet.may_start(id, self.now_ms()) || !self.begin_program(id) {
             return Ok(());
         }
         let mutation = self.mutation;
@@ -211,6 +211,7 @@ impl World {
         member.log_model.reset(&started.restored);
         // A received snapshot can take the place of a destroyed database.
         member.fault = None;
+        member.program.iter_mut().for_each(|program| program.started_ms = Some(self.ledger.leases.now_ms));
         member.draw_weights(&mut self.rng);
         member.next_tick_ms = self.ledger.leases.now_ms + self.rng.below(TICK_MS);
         let seed = self.rng.next() >> 24;
@@ -431,20 +432,16 @@ impl World {
                 if self.members[&id].is_betrayed
                     && self.standing(id).is_some_and(|own| own.past.loss.is_some()) =>
             {
-                if self.fleet.is_used() {
-                    self.end_process(id);
-                    self.members
-                        .entry(id)
-                        .and_modify(|member| member.fault = Some(Finding::LeaderExpectsEntries));
-                    self.begin_wait(id, Finding::LeaderExpectsEntries);
-                } else {
+                self.members
+                    .entry(id)
+                    .and_modify(|member| member.fault = Some(Finding::LeaderExpectsEntries));
+                if self.follow_table(id, self.failure_of(id, Finding::LeaderExpectsEntries)).is_some() {
                     self.remove_process(id, Departure::DiskLost);
                 }
                 return Ok(());
             }
             Halt::Damaged(Finding::DamagedLog, _) if self.members[&id].fault == Some(Finding::DamagedLog) => {
-                self.end_process(id);
-                self.begin_wait(id, Finding::DamagedLog);
+                self.follow_table(id, self.failure_of(id, Finding::DamagedLog));
                 return Ok(());
             }
             Halt::Violation(what) => return Err(format!("member {id}: {what}")),
@@ -498,6 +495,7 @@ impl World {
                 self.summary.deferrals += process.compactor.deferrals;
                 self.summary.early_elections += process.early_elections;
             }
+            member.program = None;
             member.starts_ms = starts_ms;
         }
     }

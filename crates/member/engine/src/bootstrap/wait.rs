@@ -1,4 +1,4 @@
-//! The rounds of a member that does not serve yet: it asks the others, answers them, and does what its [`Table`] says.
+//! The rounds of a member that does not serve yet: it asks the others, answers them, and does what its [`Waiter`] says.
 
 use std::collections::BTreeMap;
 use std::future::{pending, ready};
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use grpc::http1::HttpHandler;
-use lifecycle::wait::{Action, CALLERS_MAX, Files, NewCluster, Situation, Table};
+use lifecycle::wait::{Action, CALLERS_MAX, Files, NewCluster, Situation, Waiter};
 use logging as log;
 use membership::{List, Listed};
 use parking_lot::Mutex;
@@ -78,7 +78,7 @@ struct Shared {
 struct Rounds<'a> {
     wait: &'a Wait<'a>,
     shared: &'a Shared,
-    table: Table,
+    waiter: Waiter,
     begun: Instant,
     restores: Attempts,
     preview: Option<Preview>,
@@ -107,7 +107,7 @@ impl Wait<'_> {
         let mut rounds = Rounds {
             wait: self,
             shared: &shared,
-            table: Table::new(membership::HOLD_MS),
+            waiter: Waiter::new(membership::HOLD_MS),
             begun: Instant::now(),
             restores: Attempts::default(),
             preview: None,
@@ -210,7 +210,7 @@ impl Rounds<'_> {
                 return Ok(None);
             }
 
-            let action = self.table.decide(self.begun.elapsed().as_millis() as u64, &situation);
+            let action = self.waiter.decide(self.begun.elapsed().as_millis() as u64, &situation);
             self.wait.standby.set_awaits_bootstrap(situation.awaits_bootstrap());
             *self.shared.replace.lock() = match action {
                 Action::AskForReplacement { id, .. } => Some(id),
@@ -233,7 +233,7 @@ impl Rounds<'_> {
         let own_urls = self.shared.situation.lock().peer_urls.clone();
         let mut callers = std::mem::take(&mut *self.shared.callers.lock());
         callers.extend(
-            self.table.running_callers().iter().map(|known| (known.name.clone(), known.peer_urls.clone())),
+            self.waiter.running_callers().iter().map(|known| (known.name.clone(), known.peer_urls.clone())),
         );
         let callers = Vec::from_iter(
             callers

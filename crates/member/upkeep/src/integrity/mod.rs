@@ -45,7 +45,7 @@ pub struct Integrity {
     engine: Arc<Engine>,
     metrics: metrics::Metrics,
     /// Time after the start for which the member does not stop for a repair.
-    repair_hold_ms: u64,
+    repair_delay_ms: u64,
     digests: WorkLimit,
     /// Index of the last comparison that had a result, and whether the member was intact.
     compared: Mutex<Option<(Index, bool)>>,
@@ -86,12 +86,11 @@ fn must_yield(engine: &Engine, with_copy: bool) -> bool {
 }
 
 impl Integrity {
-    pub fn new(engine: Arc<Engine>, repairer: &mut repair::Repairer) -> Integrity {
-        let (repair_hold_ms, needs_repair) = repairer.started();
+    pub fn new(engine: Arc<Engine>, repair_delay_ms: u64, needs_repair: Arc<Notify>) -> Integrity {
         let integrity = Integrity {
             engine,
             metrics: metrics::Metrics::default(),
-            repair_hold_ms,
+            repair_delay_ms,
             digests: WorkLimit::new(1),
             compared: Mutex::default(),
             go_comparisons: Mutex::default(),

@@ -33,7 +33,7 @@ pub async fn run(integrity: &Integrity) {
         }
     };
     let schedule =
-        Schedule::new(engine.id(), engine.config().auto_repair.then_some(integrity.repair_hold_ms));
+        Schedule::new(engine.id(), engine.config().auto_repair.then_some(integrity.repair_delay_ms));
     tokio::select! {
         () = follow_until_repair(integrity, schedule) => integrity.needs_repair.notify_one(),
         () = check_compactions(integrity) => {}

@@ -21,7 +21,7 @@ use membership::{
 use parking_lot::Mutex;
 use raft::{ConfChangeKind, MemberId};
 
-use self::stopped::Supervisor;
+use self::stopped::Recoveries;
 
 /// Interval at which the leader compares the lists while all is in order.
 const SETTLED_INTERVAL: Duration = Duration::from_secs(10);
@@ -30,7 +30,7 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 
 pub struct Members {
     engine: Arc<Engine>,
-    supervisor: Supervisor,
+    recoveries: Arc<Recoveries>,
     /// The contents of the file, unless it is unusable.
     list: Mutex<Option<List>>,
     /// What this member waits for, and when it has logged that.
@@ -70,8 +70,8 @@ impl Feature for Members {
 }
 
 impl Members {
-    pub fn new(engine: Arc<Engine>, supervisor: Supervisor) -> Members {
-        Members { engine, supervisor, list: Mutex::default(), wait: Mutex::default() }
+    pub fn new(engine: Arc<Engine>, recoveries: Arc<Recoveries>) -> Members {
+        Members { engine, recoveries, list: Mutex::default(), wait: Mutex::default() }
     }
 
     async fn follow_list(&self) {
@@ -195,9 +195,7 @@ impl Members {
         let Cause::Survivor(code) = &wait.cause else { return Some(wait) };
         match members_file::read_approval(self.engine.config()).await {
             Ok(approval) if approval.code == *code => {
-                if let Err(error) =
-                    self.supervisor.request_recovery(approval, membership::rescue::heard(&view))
-                {
+                if let Err(error) = self.recoveries.request(approval, membership::rescue::heard(&view)) {
                     return Some(self.own_problem(Cause::FailedRecovery(error)));
                 }
             }

@@ -1,8 +1,8 @@
-//! A host without a running member follows the [`Table`], as in `engine/src/bootstrap/wait.rs`.
+//! A host without a running member follows the [`Waiter`], as in `engine/src/bootstrap/wait.rs`.
 
 use std::collections::BTreeSet;
 
-use lifecycle::wait::{Action, Files, NewCluster, Objection, Situation, Table};
+use lifecycle::wait::{Action, Files, NewCluster, Objection, Situation, Waiter};
 use membership::{History, Listed};
 use replica::Finding;
 
@@ -14,7 +14,7 @@ use crate::cluster::world::World;
 
 /// The state of one wait.
 pub(super) struct Waiting {
-    table: Table,
+    waiter: Waiter,
     files: Files,
     /// See [`Situation::report`].
     pub replace: Option<u64>,
@@ -22,7 +22,7 @@ pub(super) struct Waiting {
 
 impl Default for Waiting {
     fn default() -> Waiting {
-        Waiting { table: Table::new(HOLD_MS), files: Files::Empty, replace: None }
+        Waiting { waiter: Waiter::new(HOLD_MS), files: Files::Empty, replace: None }
     }
 }
 
@@ -94,7 +94,7 @@ impl World {
 
     /// Returns the hosts whose members call `host` because they list it, and those that it remembers.
     fn callers_of(&self, host: u64) -> BTreeSet<u64> {
-        let remembered = self.fleet.hosts[&host].task.waiting.table.running_callers();
+        let remembered = self.fleet.hosts[&host].task.waiting.waiter.running_callers();
         let calls = |other: u64| {
             self.process_on(other)
                 .is_some_and(|process| process.store().members().list.keys().any(|id| host_of(*id) == host))
@@ -106,7 +106,8 @@ impl World {
     pub(super) fn follow_start_table(&mut self, host: u64) -> Result<Phase, String> {
         let id = self.fleet.hosts[&host].id;
         if self.fleet.hosts[&host].has_data && !self.fleet.hosts[&host].task.waiting.has_unusable_files() {
-            self.begin_wait(id, Finding::Removed);
+            self.begin_program(id);
+            self.follow_table(id, lifecycle::Event::Rejected(Finding::Removed));
         }
         if self.needs_operator(host) {
             self.trace(id, || "--- the operator empties the volume".into());
@@ -128,7 +129,7 @@ impl World {
 
         let now_ms = self.now_ms();
         let waiting = &mut self.fleet.host(host).task.waiting;
-        let action = waiting.table.decide(now_ms, &situation);
+        let action = waiting.waiter.decide(now_ms, &situation);
         waiting.replace = None;
         if situation.own_list().is_some() {
             self.trace(id, || format!("the start table says {action:?}"));

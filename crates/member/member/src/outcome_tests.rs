@@ -1,17 +1,15 @@
 //! Fills the table `outcomes.txt` through the deciders.
 
-use std::sync::Arc;
-use std::time::Duration;
-
-use engine::bootstrap::{self, Error};
+use engine::bootstrap::Error;
 use engine::end::{End, Failure, Fatal};
-use lifecycle::wait::{Action, Files, Situation, Table};
+use lifecycle::wait::{Action, Files, Situation, Waiter};
+use lifecycle::{Event, RepairFailure, Step, Table};
 use membership::rescue::Approval;
 use membership::{Answer, Answers, History, List, Report, Running, State};
-use replica::{DataDirError, Finding, Obstacle};
+use replica::{DataDirError, Finding};
 use settings::Settings;
 
-use crate::{Repairer, Supervisor};
+use crate::steps::{event_of_run, event_of_start, flags_of};
 
 const FLAGS: [&str; 6] = ["", "R", "B", "RB", "M", "RM"];
 const OTHERS: [&str; 3] = ["alone", "healthy", "down"];
@@ -108,7 +106,7 @@ fn wait(finding: Finding, repairs: bool, others: &str) -> &'static str {
             answers: Answers((2..).zip(&list.entries()[1..]).map(answer).collect()),
             ..Situation::default()
         };
-        Table::new(membership::HOLD_MS).decide(0, &situation)
+        Waiter::new(membership::HOLD_MS).decide(0, &situation)
     };
 
     match decide(finding == Finding::Removed) {
@@ -120,89 +118,55 @@ fn wait(finding: Finding, repairs: bool, others: &str) -> &'static str {
     }
 }
 
-/// Follows the loops of `member::running`.
+/// Executes the steps of the table as [`crate::steps::live`] does, without I/O.
 fn outcome(symptom: Symptom, flags: &str, others: &str) -> Vec<&'static str> {
-    let dir = tempfile::tempdir().unwrap();
-    let mut config = Settings::default();
-    config.data_dir = dir.path().display().to_string();
+    let members_file = if flags.contains('M') { "members".into() } else { String::new() };
+    let mut config = Settings { members_file, auto_bootstrap: flags.contains('B'), ..Settings::default() };
     config.auto_repair = flags.contains('R');
-    config.auto_bootstrap = flags.contains('B');
-    config.members_file = if flags.contains('M') { "members".into() } else { String::new() };
-    let database = bootstrap::database(&(Arc::new(disk::OsDisk) as _), &config);
-    database.create_dir().unwrap();
-    if matches!(symptom, Symptom::Marker) {
-        database.mark_damaged().unwrap();
-    }
     let attempt = match others {
-        "alone" => Err(Obstacle::Hopeless),
+        "alone" => Err(RepairFailure::Hopeless),
         "healthy" => Ok(()),
-        _ => Err(Obstacle::NoCopy),
+        _ => Err(RepairFailure::NoCopy),
     };
 
+    let mut table = Table::new(flags_of(&config));
+    let mut needs_copy = matches!(symptom, Symptom::Marker);
     let mut done = Vec::new();
     let end = |done: Vec<_>, last: &[_]| [&done[..], last].concat();
-    let mut repairer = Repairer::new(&config);
-    let mut supervisor = Supervisor::default();
+    let mut now_ms = 0;
+    let mut step = Step::Inspect;
     loop {
-        match supervisor.take_task() {
-            Some(Some(finding)) => return end(done, &[wait(finding, config.auto_repair, others)]),
-            Some(None) => repairer = Repairer::new(&config),
-            None if matches!(symptom, Symptom::Unmounted) && flags.contains('M') => {
-                return vec![wait(Finding::Unmounted, config.auto_repair, others)];
+        let event = match (step, symptom) {
+            (Step::Inspect, Symptom::Unmounted) if flags.contains('M') => Event::Unmounted,
+            (Step::Inspect, Symptom::Unmounted) => return vec!["(no files)"],
+            (Step::Inspect, _) => Event::Inspected { needs_copy },
+            (Step::Repair(_), _) if attempt.is_ok() => return end(done, &["repair", "serve"]),
+            (Step::Repair(3_600_000..), _) => return end(done, &["retry"]),
+            (Step::Repair(at_ms), _) => {
+                now_ms = at_ms;
+                Event::Repaired(attempt)
             }
-            None => {}
-        }
-
-        let started: Result<(), Error> = loop {
-            match repairer.run_with(attempt) {
-                ("repair", _) => return end(done, &["repair", "serve"]),
-                ("retry", _) => return end(done, &["retry"]),
-                ("", _) => {}
-                (word, result) => {
-                    done.push(word);
-                    if result.is_err() {
-                        break result;
-                    }
-                }
+            (Step::Start, Symptom::Start(error)) => event_of_start(&error()),
+            (Step::Start, Symptom::Moved) if flags.contains('M') => {
+                event_of_start(&Error::Moved { advertised: String::new(), stored: String::new() })
             }
-            let error = match symptom {
-                Symptom::Start(error) => error(),
-                Symptom::Moved if flags.contains('M') => {
-                    Error::Moved { advertised: String::new(), stored: String::new() }
-                }
-                Symptom::Unmounted => return vec!["(no files)"],
-                _ => break Ok(()),
-            };
-            if !repairer.start_failed(&config, &error) {
-                break Err(error);
+            (Step::Start, Symptom::Run(ended)) => {
+                done.push("serve");
+                needs_copy |= matches!(ended(), End::Failed(fatal) if fatal.is_damaged_database());
+                event_of_run(&ended(), 0, false).unwrap()
             }
+            (Step::Start, Symptom::Comparison) if config.auto_repair && others == "healthy" => {
+                done.push("serve");
+                Event::StoppedForRepair
+            }
+            (Step::Start, _) => return end(done, &["serve"]),
+            (Step::Wait(finding), _) => return end(done, &[wait(finding, config.auto_repair, others)]),
+            (Step::Exit, _) => return end(done, &["exit"]),
+            (Step::RetryStart | Step::Recover, _) => panic!("{step:?}"),
         };
-        match started {
-            Err(error) if supervisor.outlives_error(&config, &error) => continue,
-            Err(_) => return end(done, &["exit"]),
-            Ok(()) => repairer.note_start(),
-        }
-
-        done.push("serve");
-        let ended = match symptom {
-            Symptom::Run(end) => end(),
-            Symptom::Comparison if config.auto_repair && others == "healthy" => End::Stopped,
-            _ => return done,
-        };
-        supervisor.note_end(&ended, Duration::ZERO);
-        match &ended {
-            End::Stopped => repairer.found_damage(),
-            End::Failed(fatal) => {
-                if fatal.is_damaged_database() {
-                    database.mark_unreadable().unwrap();
-                }
-                let is_repaired = config.auto_repair && repairer.member_failed(fatal);
-                if !is_repaired && !supervisor.outlives_end(&config, &ended) {
-                    return end(done, &["exit"]);
-                }
-            }
-            _ if supervisor.outlives_end(&config, &ended) => {}
-            _ => return end(done, &["exit"]),
+        step = table.decide(now_ms, event);
+        if matches!(event, Event::Repaired(_)) && !matches!(step, Step::Repair(_)) {
+            done.push("try");
         }
     }
 }
@@ -217,6 +181,6 @@ fn deciders_give_the_recorded_outcomes() {
         }
     }
     let words = |text: &str| Vec::from_iter(text.split_whitespace()).join(" ");
-    let recorded = include_str!("../../member/tests/outcomes.txt");
+    let recorded = include_str!("../tests/outcomes.txt");
     assert!(words(recorded).contains(&words(&table)), "the outcomes are now:\n{table}");
 }
