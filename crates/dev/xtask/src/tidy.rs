@@ -42,10 +42,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "engine",
         &[
-            "lifecycle",
-            "membership",
             "backend",
-            "client",
             "disk",
             "golang",
             "grpc",
@@ -94,7 +91,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "upkeep",
         &[
-            "lifecycle",
+            "tls",
             "membership",
             "initial",
             "load",
@@ -117,7 +114,43 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     (
         "member",
-        &["disk", "lifecycle", "engine", "logging", "replica", "service", "settings", "tls", "upkeep"],
+        &[
+            "start",
+            "disk",
+            "lifecycle",
+            "engine",
+            "logging",
+            "replica",
+            "service",
+            "settings",
+            "tls",
+            "upkeep",
+        ],
+    ),
+    (
+        "start",
+        &[
+            "backend",
+            "client",
+            "disk",
+            "engine",
+            "golang",
+            "grpc",
+            "initial",
+            "lifecycle",
+            "logging",
+            "membership",
+            "mvcc",
+            "objects",
+            "proto",
+            "raft",
+            "replica",
+            "settings",
+            "store",
+            "tls",
+            "upkeep",
+            "wal",
+        ],
     ),
     ("proxy", &["cli", "client", "golang", "grpc", "http2", "introspect", "logging", "proto", "tls"]),
     ("server", &["member", "proxy", "cli", "logging", "disk", "golang", "initial", "store", "tls"]),
@@ -242,18 +275,18 @@ const NOT_IN_SERVER: &[(&str, &str)] = &[
 /// Modules of the crates in `crates/member`, in layers. A module may only use modules of its own layer and of those
 /// below. The features of `upkeep` have no order, but must not form a cycle either.
 const MEMBER_LAYERS: &[&[&str]] = &[
-    &["life", "lifecycle_log"],
+    &["life"],
     &["http"],
     &["rpc"],
     &["task"],
-    &["bootstrap", "handle", "listeners", "member", "members_file", "reports", "standby"],
+    &["handle", "lifecycle_log", "listeners", "member", "opened", "standby"],
     &["peer"],
     &["audit", "leases", "thread", "trace", "traffic"],
     &["copy", "gate", "quotas", "repetitions", "tokens", "transfers", "waiters"],
     &["resources"],
     &["applied"],
     &["feature", "stats"],
-    &["end", "host", "limits", "metrics", "status"],
+    &["end", "host", "limits", "metrics", "status", "version"],
 ];
 
 /// Crates in which `async` is allowed.
@@ -264,6 +297,7 @@ const ASYNC: &[&str] = &[
     "balsa",
     "member",
     "engine",
+    "start",
     "service",
     "upkeep",
     "proxy",
@@ -280,7 +314,7 @@ const ASYNC: &[&str] = &[
 
 /// Crates with the I/O of members and proxies, which must survive a lack of threads and resolve names in one way.
 const SERVING: &[&str] = &[
-    "server", "member", "engine", "service", "upkeep", "proxy", "grpc", "client", "tls", "objects",
+    "server", "member", "engine", "start", "service", "upkeep", "proxy", "grpc", "client", "tls", "objects",
     "logging", "initial",
 ];
 
@@ -291,6 +325,7 @@ const CLOCKS: &[&str] = &[
     "server",
     "member",
     "engine",
+    "start",
     "service",
     "upkeep",
     "proxy",
@@ -317,6 +352,8 @@ const FILES: &[&str] = &[
     "disk",
     "server",
     "engine",
+    "start",
+    "upkeep",
     "service",
     "proxy",
     "grpc",

@@ -1,4 +1,5 @@
-//! Runs a `replica` with real threads, clocks and peers. [`Life`] starts and stops it, and [`Engine`] is the handle with
+//! Runs a `replica` with real threads, clocks and peers. [`Life`] starts and stops it on the files that
+//! the crate `start` has opened, and [`Engine`] is the handle with
 //! which the crates above propose, read, watch and pin copies. This crate knows no request handler and no [`Feature`].
 //!
 //! Files in the data directory are opened only through `disk`. No lock is held across an `await`. ARCHITECTURE.md,
@@ -40,7 +41,6 @@
 #![allow(missing_docs, rustdoc::private_intra_doc_links, reason = "internal crate")]
 
 pub mod applied;
-pub mod bootstrap;
 pub mod copy;
 pub mod end;
 pub mod feature;
@@ -51,22 +51,24 @@ mod life;
 pub mod lifecycle_log;
 pub mod limits;
 pub mod listeners;
-pub mod members_file;
 pub mod metrics;
+pub mod opened;
 pub mod peer;
-pub mod reports;
 pub mod resources;
-mod standby;
+pub mod standby;
 pub mod stats;
 pub mod status;
 pub mod task;
 pub mod thread;
 pub mod transfers;
+mod version;
 mod waiters;
 
 pub use feature::Feature;
 pub use handle::{AuthInfo, Engine, Field, Hooks, Span, movable};
-pub use host::Host;
+pub use host::{Host, unix_seconds};
 pub use life::{Life, Services};
 pub use standby::Standby;
+pub use thread::apply::warn_of_v2_keys;
+pub use version::{announced_version, own_version};
 pub use waiters::current_event_loop;

@@ -1,25 +1,23 @@
 //! The life of a member from top to bottom: start, serve, stop.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use disk::{Disk, PinnedDisk};
 use futures_util::future::LocalBoxFuture;
 use golang::hex;
 use grpc::security::Security;
 use grpc::server::{Server, Service};
 use logging as log;
-use settings::{Config, Metrics, Settings};
+use settings::Metrics;
 use tokio::sync::{Notify, watch};
 
-use crate::bootstrap::{self, Error, Files};
 use crate::end::{End, Failure};
 use crate::feature::Feature;
 use crate::handle::{Engine, Hooks, Parts, ReadRounds, Threads, assemble};
 use crate::host::Host;
 use crate::lifecycle_log::{self, StartTimes};
 use crate::listeners::{self, BoundListener, Listeners};
-use crate::peer::client::Dialer;
+use crate::opened::{LaunchError, Opened};
 use crate::resources;
 use crate::standby::Standby;
 use crate::stats::Stats;
@@ -67,78 +65,34 @@ pub struct Services {
 }
 
 impl Life {
-    /// Opens listeners and files, and starts the threads. Calls `on_bound` before the files are opened. Must be called
-    /// inside a runtime.
-    pub fn start(
-        config: Arc<Settings>,
-        host: Host,
-        hooks: Hooks,
-        on_bound: &mut dyn FnMut(),
-    ) -> LocalBoxFuture<'_, Result<Life, Error>> {
-        Box::pin(Life::open(config, host, hooks, on_bound))
-    }
-
-    async fn open(
-        config: Arc<Settings>,
-        host: Host,
-        hooks: Hooks,
-        on_bound: &mut dyn FnMut(),
-    ) -> Result<Life, Error> {
+    /// Starts the threads. Must be called inside a runtime.
+    pub fn start(opened: Opened, host: Host, hooks: Hooks) -> Result<Life, LaunchError> {
+        let Opened {
+            config,
+            listeners,
+            client_limits,
+            peer_limits,
+            standby,
+            disk,
+            database,
+            dialer,
+            restored,
+            started,
+        } = opened;
         store::report_stalls_to(|reason| log::error!("cannot apply an entry; retrying", "error" = reason));
-        let (client_limits, peer_limits) =
-            listeners::limits(&config, resources::connection_limits().map_err(Error::other)?);
-        let listeners = Listeners::bind(&config).map_err(Error::other)?;
-        let standby = Standby::start(&listeners, client_limits).map_err(Error::other)?;
-        if config.enable_pprof {
-            log::info!("pprof is enabled", "path" = "/debug/pprof");
-        }
-
-        let pinned = Arc::new(PinnedDisk::default());
-        let disk: Arc<dyn Disk> = pinned.clone();
-        let mut files = Files::new(&disk, &config, host.waits_for_lock);
-        files.is_move_accepted = hooks.is_move_accepted;
-        let is_restart = files.exist();
-        if is_restart {
-            pin_directories(&pinned, &config);
-        } else {
-            task::root_user::check(&config).map_err(Error::other)?;
-        }
-        let config = if is_restart { config } else { bootstrap::discovery::prepare(&config).await? };
-        on_bound();
-        lifecycle_log::starting(&config, is_restart);
-        let begun = Instant::now();
-        let failed =
-            |error: &dyn std::fmt::Display| log::error!("bootstrap failed", "error" = error.to_string());
-        let dialer = Dialer::new(&config).inspect_err(|error| failed(error)).map_err(Error::other)?;
-        let restored = match is_restart {
-            true => files.restart(&config, &dialer).await,
-            false if config.auto_bootstrap => {
-                files
-                    .auto_start(&config, &dialer, &listeners.peers, &hooks.backup_has_history, &standby)
-                    .await
-            }
-            false => files.first_start(&config, &dialer).await,
-        };
-        let restored = restored.inspect_err(|error| failed(error))?;
-        pin_directories(&pinned, &config);
-        lifecycle_log::booted(&config, &restored);
-        let started = StartTimes { begun, opened: begun.elapsed(), took: restored.took };
-
         let (stop, stopping) = watch::channel(false);
-        let database = bootstrap::database(&disk, &config);
-        database.load_standing().map_err(Error::other)?;
+        database.load_standing()?;
         let (removed, failure) =
             (Arc::new(Notify::new()), Failure::new(host.on_fatal, Some(database.clone())));
         let stats = Stats::new(config.metrics == Metrics::Extensive);
         stats.metrics.go_sched_gomaxprocs_threads.set(resources::cpus() as f64);
         // Peers have an event loop of their own, so that neither clients nor the disk delay messages between members.
         let peer_server =
-            Server::start("peer", 1, peer_limits, stats.refusals.clone(), stopping.clone(), |_| ())
-                .map_err(Error::other)?;
+            Server::start("peer", 1, peer_limits, stats.refusals.clone(), stopping.clone(), |_| ())?;
         let parts = Parts {
             config,
             host,
-            disk: pinned,
+            disk,
             database,
             dialer,
             hooks,
@@ -166,7 +120,7 @@ impl Life {
             Ok(server) => server,
             Err(error) => {
                 threads.stop(&engine);
-                return Err(Error::other(error));
+                return Err(error.into());
             }
         };
         let listeners = Some(listeners);
@@ -445,12 +399,6 @@ impl Life {
             features.iter().for_each(|feature| feature.finish());
         }
         failure.get().cloned().map_or(end, End::Failed)
-    }
-}
-
-fn pin_directories(disk: &PinnedDisk, config: &Config) {
-    for dir in [config.data_dir.clone().into(), config.snap_path(), config.wal_path()] {
-        disk.pin(&dir);
     }
 }
 

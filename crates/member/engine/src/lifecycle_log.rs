@@ -1,13 +1,14 @@
 //! Log lines of the start and the stop of a member, with etcd's texts and fields.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use golang::hex;
 use logging::{self as log, REMOVED};
 use settings::{AutoCompaction, BCRYPT_COST, BCRYPT_COSTS, ClusterState, Config};
 use store::quota::QUOTA_DEFAULT_BYTES;
 
-use crate::bootstrap::{self, RestoredMember, StartDurations};
+use crate::opened::RestoredMember;
+pub use crate::opened::StartTimes;
 
 /// A higher `--max-request-bytes` causes a warning.
 const RECOMMENDED_REQUEST_BYTES: u64 = 10 << 20;
@@ -24,7 +25,7 @@ pub fn starting(config: &Config, was_initialized: bool) {
     let registry = &config.discovery;
     log::info!(
         "starting an etcd server",
-        "etcd-version" = bootstrap::announced_version(config),
+        "etcd-version" = crate::announced_version(config),
         "git-sha" = settings::GIT_SHA,
         "go-version" = settings::GO_VERSION,
         "go-os" = std::env::consts::OS,
@@ -109,16 +110,6 @@ fn retention(config: &Config) -> Duration {
     }
 }
 
-/// Times of a start.
-pub struct StartTimes {
-    /// When the first file was opened.
-    pub begun: Instant,
-    /// Time from `begun` until all files were open.
-    pub opened: Duration,
-    /// The parts of `opened` that grow with the size of the data.
-    pub took: StartDurations,
-}
-
 /// Logs the duration of each part of the start. Called when the member is ready to serve clients.
 pub fn ready(start: &StartTimes) {
     let took = start.begun.elapsed();
@@ -192,7 +183,7 @@ pub fn booted(config: &Config, booted: &RestoredMember) {
             "recovered-remote-peer-is-learner" = known.is_learner
         );
     }
-    let version = bootstrap::announced_version(config);
+    let version = crate::announced_version(config);
     match members.cluster_version {
         Some(agreed) => {
             log::info!("enabled capabilities for version", "cluster-version" = agreed.short());

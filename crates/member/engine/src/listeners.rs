@@ -102,7 +102,7 @@ impl Listeners {
 }
 
 /// Returns the limits for the connections of clients, and for those of peers.
-pub(crate) fn limits(config: &Config, connections: ConnectionLimits) -> (Limits, Limits) {
+pub fn limits(config: &Config, connections: ConnectionLimits) -> (Limits, Limits) {
     let budgets = Budgets::new(config);
     let clients = Limits {
         connections_max: connections.clients,
@@ -138,7 +138,7 @@ fn acceptor(config: &Config, role: Role) -> Result<Arc<Acceptor>, ClientTlsError
     Ok(Arc::new(acceptor))
 }
 
-pub(crate) fn bind_peers(config: &Config) -> Result<Vec<BoundListener>, StartError> {
+pub fn bind_peers(config: &Config) -> Result<Vec<BoundListener>, StartError> {
     let files = &config.peer_tls;
     if !files.is_empty() {
         log::info!(

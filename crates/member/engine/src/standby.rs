@@ -67,7 +67,7 @@ impl Standby {
     }
 
     /// Answers on the ports for clients and metrics, until each is handed over.
-    pub(crate) fn start(listeners: &Listeners, limits: Limits) -> io::Result<Standby> {
+    pub fn start(listeners: &Listeners, limits: Limits) -> io::Result<Standby> {
         let all = Vec::from_iter(listeners.metrics.iter().chain(&listeners.clients).chain(&listeners.http));
         // The server and the held sockets of each listener share the file descriptors for clients.
         let share = (limits.connections_max / (all.len() + 1)).max(1);
@@ -102,12 +102,12 @@ impl Standby {
     }
 
     /// Sets whether `/readyz?bootstrap` passes. A rollout that waits for each pod needs that to reach all first members.
-    pub(crate) fn set_awaits_bootstrap(&self, awaits_bootstrap: bool) {
+    pub fn set_awaits_bootstrap(&self, awaits_bootstrap: bool) {
         self.reason.lock().awaits_bootstrap = awaits_bootstrap;
     }
 
     /// Answers peers with `handler` while this future lives. Afterwards they wait in the backlog for the running member.
-    pub(crate) async fn answer_peers(&self, listeners: &[BoundListener], handler: HttpHandler) -> Infallible {
+    pub async fn answer_peers(&self, listeners: &[BoundListener], handler: HttpHandler) -> Infallible {
         let accept = async |BoundListener { listener, security }: &BoundListener| {
             let Some(server) = &self.server else { return };
             let service = Service {

@@ -1,4 +1,4 @@
-//! A member of a cluster: connects `engine`, `service` and `upkeep`. This crate is internal to Balsa; other
+//! A member of a cluster: connects `start`, `engine`, `service` and `upkeep`. This crate is internal to Balsa; other
 //! programs use the crate `balsa`.
 //!
 //! A member owns its threads, metrics and files, so a process can run several and start them again. It installs no
@@ -12,16 +12,15 @@ mod runtime;
 mod steps;
 mod wiring;
 
-pub use engine::bootstrap::{Error as BootstrapError, StartError};
-pub use engine::end::{End, Fatal};
+pub use engine::end::{End, Fatal, StartError};
 pub use engine::listeners::{ClientTlsError, SelfSignedError};
 pub use engine::{Host, lifecycle_log};
 pub use lifecycle::permits_wait;
 pub use running::RunningMember;
 pub use settings as config;
+pub use start::Error as BootstrapError;
 // For the fuzz targets and the tests of the program.
 #[doc(hidden)]
 pub use {
-    engine::bootstrap::new_cluster, engine::peer::codec as peer_codec, service::PATHS as RPC_PATHS,
-    service::Tokens,
+    engine::peer::codec as peer_codec, service::PATHS as RPC_PATHS, service::Tokens, start::new_cluster,
 };

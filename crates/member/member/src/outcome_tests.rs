@@ -1,6 +1,5 @@
 //! Fills the table `outcomes.txt` through the deciders.
 
-use engine::bootstrap::Error;
 use engine::end::{End, Failure, Fatal};
 use lifecycle::wait::{Action, Files, Situation, Waiter};
 use lifecycle::{Event, RepairFailure, Step, Table};
@@ -8,6 +7,7 @@ use membership::rescue::Approval;
 use membership::{Answer, Answers, History, List, Report, Running, State};
 use replica::{DataDirError, Finding};
 use settings::Settings;
+use start::Error;
 
 use crate::steps::{event_of_run, event_of_start, flags_of};
 

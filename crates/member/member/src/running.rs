@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use engine::Host;
-use engine::bootstrap::Error;
 use engine::end::{End, Fatal, StartError};
 use settings::Settings;
+use start::Error;
 use tokio::sync::{Notify, oneshot, watch};
 
 use crate::caller::{Caller, Flusher, Info, Phase};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use engine::bootstrap::Error;
+use start::Error;
 
 use crate::caller::Caller;
 

@@ -3,15 +3,14 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use engine::bootstrap::{self, Error, unusable, wait};
 use engine::end::{End, Fatal};
 use engine::{Host, Life};
 use lifecycle::{Event, Flags, Step, Table};
 use logging as log;
 use replica::Finding;
 use settings::Settings;
-use upkeep::stopped::{self, ApprovedRecovery, Recoveries};
-use upkeep::{Repairer, Stops};
+use start::{Error, Repairer, inspect, wait};
+use upkeep::{ApprovedRecovery, Recoveries, Stops};
 
 use crate::caller::Caller;
 use crate::runtime::Runtime;
@@ -92,13 +91,13 @@ impl<'a> Member<'a> {
         if self.config.members_file.is_empty() {
             return Ok(self.inspect_database().await);
         }
-        if let Err(error) = stopped::check_volumes(&self.config) {
+        if let Err(error) = inspect::check_volumes(&self.config) {
             self.last_end = Err(Error::other(error));
             return Ok(Event::Unmounted);
         }
-        unusable::finish_setting_aside(&self.config).map_err(Error::other)?;
+        start::finish_setting_aside(&self.config).map_err(Error::other)?;
         if self.due_recovery.is_none() {
-            self.due_recovery = stopped::interrupted_recovery(&self.config).await;
+            self.due_recovery = inspect::interrupted_recovery(&self.config).await;
         }
         match self.due_recovery {
             Some(_) => Ok(Event::RecoveryDue),
@@ -107,8 +106,8 @@ impl<'a> Member<'a> {
     }
 
     async fn inspect_database(&mut self) -> Event {
-        self.current = stopped::current_settings(&self.config).await;
-        let database = bootstrap::database(&(Arc::new(disk::OsDisk) as _), &self.config);
+        self.current = inspect::current_settings(&self.config).await;
+        let database = start::database(&(Arc::new(disk::OsDisk) as _), &self.config);
         Event::Inspected { needs_copy: self.table.may_repair() && database.needs_copy() }
     }
 
@@ -210,7 +209,8 @@ impl<'a> Member<'a> {
 
     async fn recover(&mut self) -> Result<Event, Error> {
         if let Some(recovery) = self.due_recovery.take() {
-            self.recoveries.run(&self.config, recovery).await;
+            let result = inspect::recover(&self.config, &recovery).await;
+            self.recoveries.record(recovery, &result);
         }
         // If it has failed halfway, the start refuses the files, and the member waits before it tries again.
         Ok(self.inspect_database().await)
@@ -218,8 +218,7 @@ impl<'a> Member<'a> {
 
     async fn wait(&mut self, finding: Finding) -> Result<Event, Error> {
         let (error, _) = self.problem();
-        let is_mounted = || stopped::check_volumes(&self.config).is_ok();
-        let outcome = Box::pin(wait::until_usable(&self.config, finding, &error, is_mounted)).await?;
+        let outcome = Box::pin(wait::until_usable(&self.config, finding, &error)).await?;
         if finding != Finding::Unmounted {
             self.is_move_accepted = matches!(outcome, wait::Outcome::MoveAccepted);
         }

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use engine::bootstrap::Error;
 use engine::end::End;
 use engine::{Hooks, Host, Life, lifecycle_log, listeners, resources};
 use service::{AuditLog, Member, Tokens, Tracer};
 use settings::Settings;
+use start::Error;
 use upkeep::{Stops, Upkeep};
 
 /// Opens listeners and files, and starts the threads. Must be called inside a runtime.
@@ -26,11 +26,10 @@ pub async fn start(
         let hooks = Hooks {
             on_token_change: Arc::new(move |change| observer.observe(change)),
             holds_log: upkeep.holds_log(),
-            backup_has_history: Upkeep::backup_probe(&config),
-            is_move_accepted,
         };
         let mut on_bound = || tracer = Tracer::start(&config.tracing);
-        let mut life = Life::start(config.clone(), host, hooks, &mut on_bound).await?;
+        let opened = start::open(config.clone(), &host, is_move_accepted, &mut on_bound).await?;
+        let mut life = Life::start(opened, host, hooks)?;
         let engine = life.engine().clone();
         let audit = match audit.map(|log| log.start(engine.id(), engine.stats().clone())).transpose() {
             Ok(audit) => audit,

@@ -1,34 +1,36 @@
 //! The background features of a member. Each has a folder with its state, tasks, routes and metrics, implements
-//! [`Feature`], and is listed in [`Upkeep::features`].
+//! [`Feature`], and is listed in [`Upkeep::features`]. A stopped member shares [`members_file`] and [`reports`].
+#![allow(missing_docs, rustdoc::private_intra_doc_links, reason = "internal crate")]
 
 mod backup;
 mod faults;
 mod integrity;
 mod members;
+pub mod members_file;
+pub mod reports;
 mod sender;
 mod space;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
-use engine::bootstrap::{BackupContent, StartError};
+use engine::end::StartError;
 use engine::{Engine, Feature};
 use objects::Remote;
 use settings::Settings;
 use tokio::sync::Notify;
 
 use self::backup::Backup;
+pub use self::backup::probe::{BackupContent, BackupProbe, backup_probe};
 use faults::Faults;
 use integrity::Integrity;
-pub use integrity::repair::Repairer;
+pub use integrity::survey::Survey;
 use members::Members;
-pub use members::stopped;
+pub use members::recoveries::{ApprovedRecovery, Recoveries};
 use space::Space;
-use stopped::Recoveries;
 
 /// Lets the features stop a run.
 pub struct Stops {
-    /// See [`lifecycle::Table::repair_delay_ms`].
+    /// Time after the start for which the member does not stop for a repair.
     pub repair_delay_ms: u64,
     /// Notified when the member must stop for a repair.
     pub repair: Arc<Notify>,
@@ -45,25 +47,6 @@ impl Upkeep {
     /// Checks the settings, and the files that they name.
     pub fn open(config: &Settings) -> Result<Upkeep, StartError> {
         Ok(Upkeep { backup_store: backup::open(&config.backup)? })
-    }
-
-    /// Returns the function for [`engine::Hooks::backup_has_history`].
-    pub fn backup_probe(config: &Settings) -> engine::bootstrap::BackupProbe {
-        let config = config.backup.clone();
-        let has_seen_history = AtomicBool::new(false);
-        Arc::new(move || match backup::last_timeline(&config) {
-            // A share that is no longer mounted looks like an empty backup.
-            Ok(None) if has_seen_history.load(Ordering::Relaxed) => BackupContent::Unusable(
-                "its history has disappeared; if you have deleted it to begin anew, restart this member"
-                    .into(),
-            ),
-            Ok(None) => BackupContent::Empty,
-            Ok(Some(last_timeline)) => {
-                has_seen_history.store(true, Ordering::Relaxed);
-                BackupContent::History { last_timeline }
-            }
-            Err(error) => BackupContent::Unusable(error.to_string()),
-        })
     }
 
     /// Whether a feature may need any entry of the log when it starts.

@@ -21,9 +21,9 @@ use tokio::sync::{Notify, Semaphore, watch};
 
 use super::{Engine, ReadRounds};
 use crate::applied::{AppliedState, Leadership};
-use crate::bootstrap::{self, RestoredMember, StartError};
 use crate::end::Failure;
 use crate::host::Host;
+use crate::opened::{LaunchError, RestoredMember};
 use crate::peer::client::Dialer;
 use crate::peer::identity::Identity;
 use crate::peer::{Dependencies, FailureDetector, Peers, snapshot};
@@ -54,10 +54,6 @@ pub struct Hooks {
     pub on_token_change: Arc<dyn Fn(&store::TokenChange) + Send + Sync>,
     /// Whether the whole log is kept until the first call of [`Engine::hold_log`].
     pub holds_log: bool,
-    /// Returns whether the backup has data, or why that is unknown. Blocks.
-    pub backup_has_history: crate::bootstrap::BackupProbe,
-    /// Whether the cluster has confirmed the advertised peer URLs, although the files have others.
-    pub is_move_accepted: bool,
 }
 
 /// What exists before the threads of a member start.
@@ -133,11 +129,11 @@ impl Threads {
 }
 
 /// Creates the handle that request handlers and tasks share, and starts the threads of the stages.
-pub fn assemble(parts: Parts, restored: RestoredMember) -> Result<(Arc<Engine>, Threads), bootstrap::Error> {
+pub fn assemble(parts: Parts, restored: RestoredMember) -> Result<(Arc<Engine>, Threads), LaunchError> {
     let RestoredMember { member_id, cluster_id, wal: log_file, store, initial_ticks, .. } = restored;
     let (applied, snapshot_index) = (restored.restored.applied, restored.restored.snapshot_index);
     let node = Node::new(node_config(&parts.config, member_id, snapshot_index), restored.restored)
-        .map_err(|error| replica::DataDirError::DamagedLog(error.to_string()))?;
+        .map_err(|error| LaunchError::Data(replica::DataDirError::DamagedLog(error.to_string())))?;
     let ((raft, raft_jobs), (wal, wal_jobs), (snap, snap_jobs)) = (mailbox(), mailbox(), mailbox());
     let ((apply, apply_jobs), (commit, commit_jobs)) = (mailbox(), mailbox());
     let mut threads = Threads { handles: HashMap::new(), raft, wal, snap, apply, commit };
@@ -145,10 +141,7 @@ pub fn assemble(parts: Parts, restored: RestoredMember) -> Result<(Arc<Engine>, 
     let consensus = Consensus::new(node, parts.database.standing().past);
     let synced = consensus.synced().clone();
     let ids = Ids { member: member_id, cluster: cluster_id };
-    let engine = Arc::new(
-        new_engine(&parts, ids, &store, applied, &consensus, &mut threads)
-            .map_err(bootstrap::Error::other)?,
-    );
+    let engine = Arc::new(new_engine(&parts, ids, &store, applied, &consensus, &mut threads)?);
     for remote in restored.remotes.iter().filter(|remote| remote.id != member_id) {
         engine.peers.add_remote(MemberId(remote.id), &remote.peer_urls);
     }
@@ -202,7 +195,7 @@ pub fn assemble(parts: Parts, restored: RestoredMember) -> Result<(Arc<Engine>, 
         (Stage::Applier, "apply", Box::new(move || apply::run(apply, apply_jobs))),
         (Stage::Consensus, "raft", Box::new(move || raft::run(&handle, consensus, raft_jobs))),
     ];
-    let threads = threads.start(stages, &engine, &parts.failure).map_err(bootstrap::Error::other)?;
+    let threads = threads.start(stages, &engine, &parts.failure)?;
     Ok((engine, threads))
 }
 
@@ -214,7 +207,7 @@ fn new_engine(
     applied: Index,
     consensus: &Consensus,
     threads: &mut Threads,
-) -> Result<Engine, StartError> {
+) -> std::io::Result<Engine> {
     let (config, stats, reader) = (parts.config.clone(), parts.stats.clone(), store.reader());
     let (budgets, loops) = (Budgets::new(&config), config.event_loops as usize);
     stats.metrics.etcd_debugging_mvcc_keys_total.set_int(apply::key_count(&reader));
@@ -231,7 +224,7 @@ fn new_engine(
     Ok(Engine {
         id: ids.member,
         cluster_id: ids.cluster,
-        version: bootstrap::announced_version(&config),
+        version: crate::announced_version(&config),
         host: parts.host.clone(),
         peers: Peers::start(
             peer_dependencies(parts, ids, consensus, &raft, &reader, &leadership, &hub),
@@ -283,7 +276,7 @@ fn peer_dependencies(
         identity: Identity {
             id: MemberId(ids.member),
             cluster_id: ids.cluster,
-            version: bootstrap::announced_version(config),
+            version: crate::announced_version(config),
             urls: config.advertise_peer_urls.iter().map(ToString::to_string).collect(),
             origin: parts.database.origin(&config.wal_path()).or(unrecorded),
             origin_logged: Arc::default(),

@@ -142,7 +142,7 @@ impl Dialer {
     }
 
     /// Lets this dialer and its clones call no other URLs than these.
-    pub(crate) fn restrict_to(&self, urls: impl IntoIterator<Item = String>) {
+    pub fn restrict_to(&self, urls: impl IntoIterator<Item = String>) {
         *self.permitted.lock() = Some(urls.into_iter().collect());
     }
 

@@ -448,7 +448,7 @@ mod tests {
             backend::Backend::open(Arc::new(MemDisk::new(0)), Path::new("/db"), Default::default()).unwrap();
         backend.put(backend::Bucket::Meta, Bytes::from_static(b"k"), Bytes::from_static(b"v"));
         backend.commit().unwrap();
-        let database = crate::bootstrap::database(&(Arc::new(MemDisk::new(0)) as _), &Default::default());
+        let database = replica::Database::new(Arc::new(MemDisk::new(0)), "/snap".into(), Default::default());
         let (mut body, sending) = PinnedCopy::new(backend.read().snapshot_source(), database).send(
             "head".into(),
             crate::stats::Stats::new(false),

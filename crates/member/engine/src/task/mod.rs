@@ -7,7 +7,7 @@ pub mod flags;
 pub mod lease;
 pub mod publish;
 pub mod releases;
-pub(crate) mod root_user;
+pub mod root_user;
 pub mod version;
 
 use std::sync::Arc;

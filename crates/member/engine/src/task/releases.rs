@@ -7,7 +7,6 @@ use std::time::Duration;
 use golang::{Release, TxnChecks, hex};
 use logging as log;
 
-use crate::bootstrap::emulation::advice;
 use crate::handle::Engine;
 use crate::peer::rpc_client;
 
@@ -42,4 +41,14 @@ pub async fn run(engine: Arc<Engine>) {
             }
         }
     }
+}
+
+/// Tells the operator to emulate `release`.
+pub fn advice(release: Release) -> String {
+    let value = release.emulated_version();
+    format!(
+        "the other members check transactions as etcd {release} does, so with authentication this member could diverge: \
+         start it with --emulated-version={value}, or with that value in ETCD_EMULATED_VERSION or its configuration file \
+         (docs/switching.md#stricter-permissions)"
+    )
 }

@@ -30,7 +30,7 @@ enum Step {
 }
 
 /// Refuses a root password that cannot be used. Only a member without data must pass this check.
-pub(crate) fn check(config: &Settings) -> Result<(), String> {
+pub fn check(config: &Settings) -> Result<(), String> {
     if config.has_root_password() { read_password(config).map(drop) } else { Ok(()) }
 }
 

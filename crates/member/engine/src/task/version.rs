@@ -9,7 +9,6 @@ use logging as log;
 use proto::membershippb as pb;
 use store::{Members, Version};
 
-use crate::bootstrap;
 use crate::handle::{Engine, Field};
 use crate::peer::rpc_client;
 
@@ -73,7 +72,7 @@ async fn lowest_server(engine: &Engine, members: &Members) -> Option<Version> {
 
 /// Returns the server versions of all members, this one's first. The version is `None` if a member did not respond.
 async fn server_versions(engine: &Engine, members: &Members) -> Vec<Option<Version>> {
-    let own = bootstrap::own_version(engine.config());
+    let own = crate::own_version(engine.config());
     let others = members.list.values().filter(|other| other.id != engine.id());
     let requests: Vec<_> = others.map(|other| server_version(engine, other)).collect();
     let versions = futures_util::future::join_all(requests).await;

@@ -173,7 +173,7 @@ async fn select(call: &Call, query: &RangeQuery) -> Result<RangeOutput, Status> 
 }
 
 fn keys_have_leases(member: &Member) -> bool {
-    store::range::keys_have_leases(engine::bootstrap::own_version(member.config()))
+    store::range::keys_have_leases(engine::own_version(member.config()))
 }
 
 /// Encodes the fields before and after the records of a response.

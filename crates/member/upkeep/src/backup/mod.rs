@@ -6,6 +6,7 @@ mod metrics;
 mod note;
 mod observer;
 mod peer;
+pub mod probe;
 mod source;
 mod state;
 

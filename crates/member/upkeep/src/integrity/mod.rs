@@ -1,7 +1,7 @@
 //! Finds and repairs damaged data (docs/integrity.md).
 //!
 //! [`task`] compares the members, with the requests of [`survey`], which [`routes`] serves from the states that are
-//! pinned here. [`repair`] fetches a copy while the member is stopped. [`corruption`] has the optional checks of etcd.
+//! pinned here. The crate `start` fetches a copy while the member is stopped. [`corruption`] has the optional checks of etcd.
 //! [`learner`] compares a learner with Go voters. [`unreadable`] names damaged values, and looks for an intact peer.
 
 mod compaction;
@@ -9,9 +9,8 @@ mod corruption;
 mod learner;
 mod members;
 mod metrics;
-pub mod repair;
 mod routes;
-mod survey;
+pub mod survey;
 mod task;
 mod unreadable;
 
@@ -123,9 +122,7 @@ impl Integrity {
     }
 
     fn record_result(&self, index: Index, is_intact: bool) {
-        self.metrics
-            .balsa_data_last_comparison_timestamp_seconds
-            .set(engine::bootstrap::unix_seconds() as f64);
+        self.metrics.balsa_data_last_comparison_timestamp_seconds.set(engine::unix_seconds() as f64);
         *self.compared.lock() = Some((index, is_intact));
     }
 

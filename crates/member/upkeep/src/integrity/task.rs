@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use engine::bootstrap::unix_seconds;
+use engine::unix_seconds;
 use logging as log;
 use proto::etcdserverpb::AlarmType;
 use replica::{Comparison, Duty, Schedule, Verdict};

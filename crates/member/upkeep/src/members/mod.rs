@@ -1,15 +1,14 @@
 //! `--members-file` for a running member. It reports its list. As the leader, it executes the steps of the [`Reconciler`], and
 //! without a leader it looks for a rescue.
 
-pub mod stopped;
+pub mod recoveries;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use engine::Engine;
 use engine::feature::{Feature, Route, health_field};
-use engine::members_file::{self, INTERVAL};
 use engine::status::Status;
-use engine::{Engine, bootstrap, reports};
 use futures_util::future::BoxFuture;
 use golang::hex;
 use http::StatusCode;
@@ -21,7 +20,9 @@ use membership::{
 use parking_lot::Mutex;
 use raft::{ConfChangeKind, MemberId};
 
-use self::stopped::Recoveries;
+use self::recoveries::Recoveries;
+use crate::members_file::{self, INTERVAL};
+use crate::reports;
 
 /// Interval at which the leader compares the lists while all is in order.
 const SETTLED_INTERVAL: Duration = Duration::from_secs(10);
@@ -219,7 +220,7 @@ impl Members {
                 waiting = logged.or(Some((wait, Instant::now())));
             }
             Step::Add(Listed { name, peer_urls }) => {
-                let id = initial::member_id(&peer_urls, "", Some(bootstrap::unix_seconds()));
+                let id = initial::member_id(&peer_urls, "", Some(engine::unix_seconds()));
                 log::info!("adding a listed member as a learner", "name" = name, "member-id" = hex(id));
                 engine
                     .propose_member(store::Member { id, peer_urls, is_learner: true, ..Default::default() })

@@ -18,10 +18,10 @@ const LOG_BYTES: u64 = 128 << 20;
 
 /// The files of a member, each with its inode, its length and the time of its last change.
 #[derive(PartialEq)]
-pub(super) struct Listing(BTreeMap<PathBuf, (u64, u64, Option<SystemTime>)>);
+pub(crate) struct Listing(BTreeMap<PathBuf, (u64, u64, Option<SystemTime>)>);
 
 impl Listing {
-    pub(super) fn of(config: &Settings) -> Listing {
+    pub(crate) fn of(config: &Settings) -> Listing {
         let dirs = [config.member_dir(), config.snap_path(), config.wal_path()];
         let entries = dirs.into_iter().flat_map(std::fs::read_dir).flatten().flatten();
         let files = entries.filter_map(|entry| {
@@ -34,7 +34,7 @@ impl Listing {
 }
 
 /// Describes the files for the table.
-pub(super) fn inspect(config: &Settings, finding: Finding) -> Files {
+pub(crate) fn inspect(config: &Settings, finding: Finding) -> Files {
     let stored = super::database(&(Arc::new(OsDisk) as _), config).stored_findings().unwrap_or_default();
     Files::unusable(finding, &stored, read_history(config, finding))
 }
@@ -63,7 +63,7 @@ pub fn read_history(config: &Settings, finding: Finding) -> History {
 }
 
 /// Says what is missing for a new database and log beside the old ones.
-pub(super) fn lack_of_space(config: &Settings) -> Option<String> {
+pub(crate) fn lack_of_space(config: &Settings) -> Option<String> {
     let size = config.db_path().metadata().map_or(0, |file| file.len());
     let needs = [(config.snap_path(), size + LOG_BYTES), (config.wal_path(), LOG_BYTES)];
     let (dir, needed) =
@@ -76,7 +76,7 @@ pub(super) fn lack_of_space(config: &Settings) -> Option<String> {
 }
 
 /// Moves the `judged` files of the removed member `id` away. Returns false if they are in use, or have changed.
-pub(super) fn set_aside(config: &Settings, judged: &Listing, id: u64) -> Result<bool, String> {
+pub(crate) fn set_aside(config: &Settings, judged: &Listing, id: u64) -> Result<bool, String> {
     // A rescue locks the directory. A member locks its database, and the segments of its log.
     let segments = judged.0.keys().filter(|path| path.extension().is_some_and(|kind| kind == "wal"));
     let mut wanted = vec![

@@ -4,28 +4,17 @@ use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use backend::Backend;
+use engine::opened::StartDurations;
+use engine::own_version;
 use logging as log;
 use replica::{Database, Ids, StartEnv, StartEvent};
 use settings::{Config, Settings};
 use store::Store;
 
-use super::own_version;
-
 /// Pause between attempts to open a database that another process has locked.
 const LOCK_RETRY: Duration = Duration::from_millis(100);
 /// Time after which waiting for the lock is logged.
 const LOCK_NOTICE: Duration = Duration::from_secs(10);
-
-/// How long the parts of a start took.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct StartDurations {
-    /// Opening the database, including the defragmentation if one is due.
-    pub backend: Duration,
-    /// Reading the log.
-    pub log: Duration,
-    /// Restoring the store from the database: key index, leases, users, members. Runs while the log is read.
-    pub store: Duration,
-}
 
 /// The environment of a start in the server.
 pub struct Env<'a> {
@@ -119,7 +108,7 @@ impl StartEnv for Env<'_> {
                 "consistent-index" = applied.0,
                 "last-index" = last.0
             ),
-            StartEvent::DroppingV2Keys => crate::thread::apply::warn_of_v2_keys("data directory"),
+            StartEvent::DroppingV2Keys => engine::warn_of_v2_keys("data directory"),
             StartEvent::MayLackTxn => log::warning!(
                 "this member may lack a transaction that an older Go etcd has executed; run 'etcdctl endpoint hashkv --cluster \
                  --explain'. Replace the member if it differs, and otherwise delete member/data.refused.*"
@@ -199,7 +188,7 @@ fn store_options(config: &Settings, ids: Ids) -> store::Options {
         // The settings are validated.
         prefix_quotas: store::quota::prefix_rules(&config.prefix_quota, config.quota_backend_bytes)
             .unwrap_or_default(),
-        txn_response_bytes: crate::resources::Budgets::new(config).txn_response,
+        txn_response_bytes: engine::resources::Budgets::new(config).txn_response,
         emulated_version: own_version(config),
         emulated_release: config.emulated_release(),
         lease_checkpoint_persist: config.features.lease_checkpoint_persist,

@@ -9,31 +9,19 @@ use lifecycle::wait::{Files, Objection, Restorable, Situation};
 use parking_lot::Mutex;
 use settings::{ClusterState, Settings};
 use store::Member;
+use upkeep::{BackupContent, BackupProbe};
 
-use super::rescue::restore_token;
+use crate::rescue::restore_token;
 
 const INTERVAL: Duration = Duration::from_secs(10);
 
-/// See [`crate::Hooks::backup_has_history`].
-pub type BackupProbe = Arc<dyn Fn() -> BackupContent + Send + Sync>;
-
-/// What a member without data finds in its backup.
-pub enum BackupContent {
-    /// It can be read and written, and no cluster has written to it. Or none is configured.
-    Empty,
-    /// A cluster has written to it.
-    History { last_timeline: u64 },
-    /// It cannot be read or written, for this reason.
-    Unusable(String),
-}
-
 /// Returns the objection that holds until the first check has ended.
-pub(super) fn unchecked() -> Objection {
+pub(crate) fn unchecked() -> Objection {
     Objection::Temporary("it is checking its backup; if this lasts, check the store of backup-url".into())
 }
 
 /// Keeps the files, the backup and the objection in `situation` up to date.
-pub(super) async fn keep_updated(
+pub(crate) async fn keep_updated(
     config: &Settings,
     situation: &Mutex<Situation>,
     backup: &BackupProbe,
@@ -134,7 +122,7 @@ fn restore_advice(config: &Settings, last_timeline: u64) -> String {
 }
 
 /// An interrupted first start leaves a database without entries, which counts as none.
-pub(super) fn files_without_log(config: &Settings) -> Files {
+pub(crate) fn files_without_log(config: &Settings) -> Files {
     let has_entries = match super::open_read_only(config) {
         Ok(backend) => !store::Inspection::of(&backend).is_ok_and(|database| database.index == 0),
         Err(_) => config

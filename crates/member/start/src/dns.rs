@@ -13,7 +13,7 @@ use tls::net::Resolver;
 ///
 /// # Errors
 /// There are no records, or no record belongs to this member.
-pub(super) async fn initial_cluster(config: &Config, resolver: &Resolver) -> Result<String, String> {
+pub(crate) async fn initial_cluster(config: &Config, resolver: &Resolver) -> Result<String, String> {
     let (mut found, mut failed) = (Vec::new(), Vec::new());
     for (scheme, service) in [("https", "etcd-server-ssl"), ("http", "etcd-server")] {
         let service = service_name(service, &config.discovery_srv_name);
@@ -120,7 +120,7 @@ async fn addresses(resolver: &Resolver, host: &str, port: &str) -> Result<Vec<So
 }
 
 #[cfg(test)]
-#[path = "../../../../server/tests/harness/name_server.rs"]
+#[path = "../../../server/tests/harness/name_server.rs"]
 mod name_server;
 
 #[cfg(test)]

@@ -60,7 +60,7 @@ macro_rules! log_discovery {
 }
 
 /// Result of the discovery.
-pub(super) struct DiscoveryResult {
+pub(crate) struct DiscoveryResult {
     /// All members, in the form of `--initial-cluster`.
     pub cluster: String,
     /// Whether this member was registered before: it was started at least once.
@@ -73,7 +73,7 @@ pub(super) struct DiscoveryResult {
 /// # Errors
 /// The cluster is full or its size is not configured; a registered URL is invalid; the discovery service refuses the
 /// user name and password; a certificate file is invalid.
-pub(super) async fn join(registry: &Discovery, member_id: u64, own: &str) -> Result<DiscoveryResult, Error> {
+pub(crate) async fn join(registry: &Discovery, member_id: u64, own: &str) -> Result<DiscoveryResult, Error> {
     let keys = Keys::new(registry, member_id);
     let joined = match Registry::open(registry, keys.clone()).await {
         Ok(mut registry) => registry.join(own).await,
@@ -540,7 +540,7 @@ mod tests {
             cacert: "/missing/ca.pem".into(),
             ..Discovery::default()
         };
-        let error = crate::bootstrap::Error::from(join(&registry, 1, "a=http://a:1").await.err().unwrap());
+        let error = crate::Error::from(join(&registry, 1, "a=http://a:1").await.err().unwrap());
         let text = "failed to join discovery cluster (open /missing/ca.pem: no such file or directory)";
         assert_eq!(error.to_string(), text);
     }

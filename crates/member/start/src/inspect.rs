@@ -3,54 +3,11 @@
 use std::path::Path;
 
 use disk::{Disk, OsDisk};
-use engine::members_file::{self, Attempts};
 use engine::peer::client::Dialer;
-use engine::{Standby, listeners, reports};
+use engine::{Standby, listeners};
 use membership::rejoin;
-use membership::rescue::Approval;
-use parking_lot::Mutex;
 use settings::{ClusterState, Settings};
-use tokio::sync::watch;
-
-/// A recovery that a person has approved.
-pub struct ApprovedRecovery {
-    approval: Approval,
-    /// The names or ids of the members that are known to have no quorum.
-    lost: Vec<String>,
-}
-
-/// Passes a recovery from the running member to the stopped one.
-#[derive(Default)]
-pub struct Recoveries {
-    requested: watch::Sender<Option<ApprovedRecovery>>,
-    attempts: Mutex<Attempts>,
-}
-
-impl Recoveries {
-    /// Fails with the error of the last attempt, until it is time for another.
-    pub(super) fn request(&self, approval: Approval, lost: Vec<String>) -> Result<(), String> {
-        self.attempts.lock().admit(&approval)?;
-        self.requested.send_replace(Some(ApprovedRecovery { approval, lost }));
-        Ok(())
-    }
-
-    /// Waits until the running member must stop for a recovery.
-    pub async fn wait_requested(&self) {
-        // `self` owns the sender, so the wait cannot fail.
-        let _ = self.requested.subscribe().wait_for(Option::is_some).await;
-    }
-
-    /// Returns and removes the request of the last run.
-    pub fn take(&self) -> Option<ApprovedRecovery> {
-        self.requested.send_replace(None)
-    }
-
-    /// Recovers the cluster from the files of this member.
-    pub async fn run(&self, config: &Settings, ApprovedRecovery { approval, lost }: ApprovedRecovery) {
-        let result = recover(config, &approval, &lost).await;
-        self.attempts.lock().record(approval, &result);
-    }
-}
+use upkeep::{ApprovedRecovery, members_file, reports};
 
 /// Returns the settings for the next start.
 pub async fn current_settings(config: &Settings) -> Settings {
@@ -102,7 +59,9 @@ pub async fn interrupted_recovery(config: &Settings) -> Option<ApprovedRecovery>
         .then(|| ApprovedRecovery { approval, lost: lost.map(|listed| listed.name.clone()).collect() })
 }
 
-async fn recover(config: &Settings, approval: &Approval, lost: &[String]) -> Result<(), String> {
+/// Makes this member the only one of its cluster.
+pub async fn recover(config: &Settings, recovery: &ApprovedRecovery) -> Result<(), String> {
+    let ApprovedRecovery { approval, lost } = recovery;
     let _standby = Standby::between_runs(config.clone(), "this member is recovering the cluster").ok();
     let mut args =
         vec!["recover".into(), config.data_dir.clone(), "--yes".into(), format!("--lost={}", lost.join(","))];

@@ -1,149 +1,71 @@
-//! Determines the cluster of a member from its flags, other members or a discovery service, and starts the member with
-//! [`DataDir`].
+//! All that a member does while it does not run: finds its cluster, opens its files, waits, repairs and recovers. Each of
+//! these is a step of [`lifecycle::Table`].
+//!
+//! This crate is internal to Balsa. Its API may change in any release.
+//!
+//! Start reading at `open.rs`. This file determines the cluster of a member from its flags, other members or a discovery
+//! service, and opens its [`DataDir`].
+#![allow(missing_docs, rustdoc::private_intra_doc_links, reason = "internal crate")]
 
-pub mod discovery;
+mod discovery;
 mod dns;
-pub(crate) mod emulation;
+mod emulation;
 mod env;
-pub mod join;
-pub mod moved;
+mod error;
+pub mod inspect;
+mod join;
+mod moved;
 mod objection;
 mod old_peers;
-pub mod registry;
+mod open;
+mod registry;
+mod repair;
 mod rescue;
 #[cfg(test)]
 mod restarts;
-pub mod unusable;
+mod unusable;
 pub mod wait;
 
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::Instant;
 
-use ::raft::RestoredState;
 use disk::{Disk, Open};
-use replica::{Classify, DataDir, DataDirError, Database, Finding, FirstStart, Ids, RestartOptions};
-use settings::{ClusterState, Config, EmulatedVersion, Settings};
-use store::{Store, Version};
-use thiserror::Error;
-use wal::Wal;
-
-pub use self::env::{Env, StartDurations};
-pub use self::objection::{BackupContent, BackupProbe};
-use self::wait::{Obstacle, Outcome, Wait};
-use crate::end::Fatal;
-pub use crate::end::StartError;
-use crate::peer::client::Dialer;
-use crate::peer::rpc_client::Cluster;
+use engine::Standby;
+use engine::end::StartError;
+use engine::listeners::BoundListener;
+use engine::opened::RestoredMember;
+use engine::peer::client::Dialer;
+use engine::peer::rpc_client::Cluster;
 use logging as log;
+use replica::{DataDir, DataDirError, Database, FirstStart, Ids, RestartOptions};
+use settings::{ClusterState, Config, Settings};
+use store::Version;
 
-/// An error that prevents a member from starting.
-#[derive(Debug, Error)]
-#[allow(missing_docs)]
-pub enum Error {
-    #[error(transparent)]
-    DataDir(#[from] DataDirError),
-    #[error("{0}")]
-    Config(String),
-    #[error("failed to join discovery cluster ({0})")]
-    Discovery(#[from] registry::Error),
-    #[error("this member advertises {advertised}, but its data belongs to the member at {stored}")]
-    Moved { advertised: String, stored: String },
-    /// A repair has given up.
-    #[error(transparent)]
-    Repair(Fatal),
-    #[error(transparent)]
-    Other(#[from] StartError),
-}
-
-impl Error {
-    /// Wraps an error that says nothing about the data.
-    pub fn other(error: impl Into<StartError>) -> Error {
-        Error::Other(error.into())
-    }
-
-    /// Returns what is wrong with the data, if that is the cause.
-    pub fn finding(&self) -> Option<Finding> {
-        match self {
-            Error::DataDir(error) => error.finding(),
-            Error::Moved { .. } => Some(Finding::Moved),
-            Error::Repair(fatal) => fatal.finding(),
-            Error::Config(_) | Error::Discovery(_) | Error::Other(_) => None,
-        }
-    }
-
-    /// Returns the error as programs get it.
-    pub fn into_boxed(self) -> StartError {
-        match self {
-            Error::Other(error) => error,
-            Error::Repair(fatal) => fatal.into(),
-            error => error.into(),
-        }
-    }
-}
+use self::env::Env;
+pub use self::error::Error;
+pub use self::open::open;
+pub use self::repair::Repairer;
+pub use self::unusable::finish_setting_aside;
+use self::wait::{Obstacle, Outcome, Wait};
 
 /// Permissions of directories that the member creates.
 const DIR_PERMISSIONS: u32 = 0o700;
 
-/// State of a member that was restored from disk or newly created.
-pub struct RestoredMember {
-    /// Id of this member.
-    pub member_id: u64,
-    /// Id of the cluster.
-    pub cluster_id: u64,
-    /// The log, open for appending.
-    pub wal: Wal,
-    /// The applied state.
-    pub store: Store,
-    /// The Raft state.
-    pub restored: RestoredState,
-    /// Whether the log existed before this start.
-    pub was_initialized: bool,
-    /// See [`replica::StartedMember::is_removed`].
-    pub is_removed: bool,
-    /// See [`replica::StartedMember::needs_snapshot`].
-    pub needs_snapshot: bool,
-    /// See [`replica::StartedMember::initial_ticks`].
-    pub initial_ticks: u32,
-    /// Members of a cluster that this member joins. Messages can be sent to them before the log with the membership has
-    /// arrived.
-    pub remotes: Vec<store::Member>,
-    /// How long the parts of the start took.
-    pub took: StartDurations,
-}
-
-/// Returns the version that the member announces.
-pub fn announced_version(config: &Config) -> &'static str {
-    match config.emulated_version {
-        EmulatedVersion::V3_5 => "3.5.33",
-        EmulatedVersion::V3_6 => "3.6.14",
-        EmulatedVersion::V3_7 => "3.7.1",
-    }
-}
-
-/// Returns the major and minor version that the member announces.
-pub fn own_version(config: &Config) -> Version {
-    match config.emulated_version {
-        EmulatedVersion::V3_5 => Version::V3_5,
-        EmulatedVersion::V3_6 => Version::V3_6,
-        EmulatedVersion::V3_7 => Version::V3_7,
-    }
-}
-
 /// The files of a member that has not started yet.
-pub struct Files {
+struct Files {
     disk: Arc<dyn Disk>,
     dir: DataDir,
     waits_for_lock: bool,
-    /// See [`crate::Hooks::is_move_accepted`].
-    pub(crate) is_move_accepted: bool,
+    /// Whether the cluster has confirmed the advertised peer URLs, although the files have others.
+    is_move_accepted: bool,
 }
 
 /// Describes the files of a member.
 pub fn data_dir(disk: &Arc<dyn Disk>, config: &Settings) -> DataDir {
     let backup = &config.backup;
-    let mut flags = crate::members_file::backup_flags(config);
+    let mut flags = upkeep::members_file::backup_flags(config);
     if !backup.url.is_empty() {
         flags.extend((!backup.key_file.is_empty()).then(|| format!("--key-file={}", backup.key_file)));
         flags.extend(backup.cloud_metadata.then(|| "--cloud-metadata".into()));
@@ -152,13 +74,13 @@ pub fn data_dir(disk: &Arc<dyn Disk>, config: &Settings) -> DataDir {
 }
 
 impl Files {
-    /// Describes the files, without accessing the disk. See [`crate::Host::waits_for_lock`].
-    pub fn new(disk: &Arc<dyn Disk>, config: &Settings, waits_for_lock: bool) -> Files {
+    /// Describes the files, without accessing the disk. See [`engine::Host::waits_for_lock`].
+    fn new(disk: &Arc<dyn Disk>, config: &Settings, waits_for_lock: bool) -> Files {
         Files { disk: disk.clone(), dir: data_dir(disk, config), waits_for_lock, is_move_accepted: false }
     }
 
     /// Returns whether the member has been started before.
-    pub fn exist(&self) -> bool {
+    fn exist(&self) -> bool {
         self.dir.is_initialized()
     }
 
@@ -166,11 +88,7 @@ impl Files {
     ///
     /// # Errors
     /// The member cannot start. See also [`join::find`] and [`discovery::complete`].
-    pub async fn first_start(
-        &self,
-        config: &Arc<Settings>,
-        dialer: &Dialer,
-    ) -> Result<RestoredMember, Error> {
+    async fn first_start(&self, config: &Arc<Settings>, dialer: &Dialer) -> Result<RestoredMember, Error> {
         let joined = join::find(config, dialer).await?;
         if let Some(cluster) = &joined {
             old_peers::refuse(&cluster.members, config, dialer).await?;
@@ -184,13 +102,12 @@ impl Files {
     }
 
     /// Like [`Files::first_start`], with `--auto-bootstrap`. Answers other members on `listeners` while it waits.
-    pub(crate) async fn auto_start(
+    async fn auto_start(
         &self,
         config: &Arc<Settings>,
         dialer: &Dialer,
-        listeners: &[crate::listeners::BoundListener],
-        backup: &BackupProbe,
-        standby: &crate::standby::Standby,
+        listeners: &[BoundListener],
+        standby: &Standby,
     ) -> Result<RestoredMember, Error> {
         if discovery::uses_registry(config) {
             return Err(Error::other(
@@ -205,7 +122,7 @@ impl Files {
         }
         let wait = Wait {
             config,
-            obstacle: Obstacle::NoLog(backup),
+            obstacle: Obstacle::NoLog(&upkeep::backup_probe(config)),
             dialer,
             standby,
             peer_listeners: listeners,
@@ -213,7 +130,7 @@ impl Files {
         };
         let outcome = wait.run().await?;
         standby.set_awaits_bootstrap(false);
-        standby.set_reason(crate::standby::OPENING);
+        standby.set_reason(engine::standby::OPENING);
         let (start, remotes) = match outcome {
             Outcome::FirstStart(start, remotes) if !self.exist() => (start, remotes),
             // A volume was mounted, or a backup restored.
@@ -229,7 +146,7 @@ impl Files {
     ///
     /// # Errors
     /// The files cannot be used, or the cluster has members that this one would crash.
-    pub async fn restart(&self, config: &Arc<Settings>, dialer: &Dialer) -> Result<RestoredMember, Error> {
+    async fn restart(&self, config: &Arc<Settings>, dialer: &Dialer) -> Result<RestoredMember, Error> {
         if discovery::uses_registry(config) {
             log::warning!(
                 "discovery token is ignored since cluster already initialized; valid logs are found",
@@ -267,7 +184,11 @@ impl Files {
     ) -> Result<RestoredMember, Error> {
         let env = Env::new(config, self.waits_for_lock);
         let started = self.dir.first_start(&env, start)?;
-        Ok(RestoredMember { was_initialized: false, remotes, ..RestoredMember::new(started, config, &env) })
+        Ok(RestoredMember {
+            was_initialized: false,
+            remotes,
+            ..RestoredMember::new(started, config, env.took.get())
+        })
     }
 
     async fn open(&self, config: &Settings, dialer: &Dialer) -> Result<RestoredMember, Error> {
@@ -294,25 +215,7 @@ impl Files {
         match (self.dir.finish_restart(&env, options, judged), initial) {
             // A restart only needs a valid `--initial-cluster` if the first start was interrupted.
             (Err(DataDirError::Unseeded(_)), Err(invalid)) => Err(invalid),
-            (started, _) => Ok(RestoredMember::new(started?, config, &env)),
-        }
-    }
-}
-
-impl RestoredMember {
-    fn new(started: replica::StartedMember, config: &Config, env: &Env<'_>) -> RestoredMember {
-        RestoredMember {
-            member_id: started.ids.member,
-            cluster_id: started.ids.cluster,
-            is_removed: started.is_removed(),
-            needs_snapshot: started.needs_snapshot(),
-            initial_ticks: started.initial_ticks(config.election_ticks()),
-            wal: started.wal,
-            store: started.store,
-            restored: started.restored,
-            was_initialized: true,
-            remotes: Vec::new(),
-            took: env.took.get(),
+            (started, _) => Ok(RestoredMember::new(started?, config, env.took.get())),
         }
     }
 }
@@ -463,11 +366,6 @@ fn wait_for_dns() -> impl Fn(&golang::Url, &std::io::Error) -> bool {
     }
 }
 
-/// Returns the current time in seconds since the Unix epoch.
-pub fn unix_seconds() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_secs())
-}
-
 #[cfg(test)]
 pub(crate) mod tests {
     use ::raft::{ConfState, Entry, EntryKind, HardState, Index, MemberId, Term};
@@ -475,6 +373,8 @@ pub(crate) mod tests {
     use bytes::Bytes;
     use prost::Message as _;
     use proto::raftpb;
+    use store::Store;
+    use wal::Wal;
 
     use super::*;
 

@@ -3,15 +3,16 @@
 
 use std::time::Duration;
 
+use engine::own_version;
+use engine::peer::client::Dialer;
+use engine::peer::rpc_client::{self, Cluster};
 use initial::{Retry, same_addresses, same_urls};
 use logging as log;
 use settings::{ClusterState, Config};
 use store::{Member, Version};
 use tls::net::lookup_blocking;
 
-use super::{Error, initial_members, own_member, own_version, wait_for_dns};
-use crate::peer::client::Dialer;
-use crate::peer::rpc_client::{self, Cluster};
+use crate::{Error, initial_members, own_member, wait_for_dns};
 
 /// Timeout of a request for the members of a running cluster.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -55,7 +56,7 @@ pub async fn find(config: &Config, dialer: &Dialer) -> Result<Option<Cluster>, E
 }
 
 /// Returns the sorted peer URLs of all members except the one named `name`.
-pub(super) fn other_urls(members: &[Member], name: &str) -> Vec<String> {
+pub(crate) fn other_urls(members: &[Member], name: &str) -> Vec<String> {
     let mut urls: Vec<String> =
         members.iter().filter(|m| m.name != name).flat_map(|m| m.peer_urls.clone()).collect();
     urls.sort();
@@ -64,7 +65,7 @@ pub(super) fn other_urls(members: &[Member], name: &str) -> Vec<String> {
 
 /// Fails if the cluster already has client URLs of this member. Then the member was started before and may have voted,
 /// and it must not vote again without its log.
-pub(super) async fn refuse_if_known(
+pub(crate) async fn refuse_if_known(
     local: &[Member],
     others: &[String],
     config: &Config,
@@ -143,7 +144,7 @@ fn format_cluster(cluster: &Cluster) -> String {
 }
 
 /// Whether at least one member reports a cluster version, and no member reports an incompatible one.
-pub(super) async fn is_compatible(cluster: &Cluster, own_id: u64, config: &Config, dialer: &Dialer) -> bool {
+pub(crate) async fn is_compatible(cluster: &Cluster, own_id: u64, config: &Config, dialer: &Dialer) -> bool {
     let timeout = config.request_timeout();
     let (mut lowest, mut highest) = (Version::V3_0, own_version(config));
     if is_downgrading(cluster, own_id, dialer, timeout).await {

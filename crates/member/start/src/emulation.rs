@@ -6,22 +6,23 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use engine::peer::client::Dialer;
+use engine::peer::rpc_client;
+use engine::task::releases::advice;
 use futures_util::future::join_all;
 use golang::{Release, TxnChecks};
 use logging as log;
 use settings::Settings;
 use store::{Member, Store};
 
-use super::old_peers::others;
-use super::{Error, RestoredMember};
-use crate::peer::client::Dialer;
-use crate::peer::rpc_client;
+use crate::old_peers::others;
+use crate::{Error, RestoredMember};
 
 /// A member that is down, or starts too, delays the start by this time.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Checks the first start on the data of Go etcd.
-pub(super) async fn check_switch(store: &Store, config: &Settings, dialer: &Dialer) -> Result<(), Error> {
+pub(crate) async fn check_switch(store: &Store, config: &Settings, dialer: &Dialer) -> Result<(), Error> {
     let reader = store.reader();
     if !reader.is_auth_enabled() || !reader.admits_older_members() || config.force_new_cluster {
         return Ok(());
@@ -33,7 +34,7 @@ pub(super) async fn check_switch(store: &Store, config: &Settings, dialer: &Dial
 
 /// Checks a new member. It only warns if it cannot find out whether authentication is on, or if it is a learner, whose
 /// data is compared before it gets a vote.
-pub(super) async fn check_join(members: &[Member], config: &Settings, dialer: &Dialer) -> Result<(), Error> {
+pub(crate) async fn check_join(members: &[Member], config: &Settings, dialer: &Dialer) -> Result<(), Error> {
     let peers = others(members, config);
     let Some(release) = needed_release(config.emulated_release(), &releases(&peers, dialer).await) else {
         return Ok(());
@@ -50,7 +51,7 @@ pub(super) async fn check_join(members: &[Member], config: &Settings, dialer: &D
 
 /// Gives a new member without a named release the choices of a peer, because it may get the whole log instead of a
 /// snapshot.
-pub(super) async fn follow_peers(
+pub(crate) async fn follow_peers(
     mut new: RestoredMember,
     config: &Settings,
     dialer: &Dialer,
@@ -90,16 +91,6 @@ async fn requires_login(url: &str, dialer: &Dialer) -> Option<bool> {
     let is_refused =
         ["user name is empty", "permission denied", "CommonName"].iter().any(|part| text.contains(part));
     (is_refused || response.status().is_success()).then_some(is_refused)
-}
-
-/// Tells the operator to emulate `release`.
-pub fn advice(release: Release) -> String {
-    let value = release.emulated_version();
-    format!(
-        "the other members check transactions as etcd {release} does, so with authentication this member could diverge: \
-         start it with --emulated-version={value}, or with that value in ETCD_EMULATED_VERSION or its configuration file \
-         (docs/switching.md#stricter-permissions)"
-    )
 }
 
 #[cfg(test)]

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use engine::peer::client::Dialer;
 use logging as log;
 use settings::{Config, Settings};
 
-use super::{Error, check_advertised, dns, initial_members, join, own_member, registry};
-use crate::peer::client::Dialer;
+use crate::{Error, check_advertised, dns, initial_members, join, own_member, registry};
 
 /// Whether the members are found with DNS or with a discovery service.
 pub fn is_enabled(config: &Config) -> bool {

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use disk::{Disk, OsDisk};
-use engine::bootstrap::{self, Env, StartError};
 use engine::copy::{CopyWriter, STALL_TIMEOUT};
+use engine::end::StartError;
 use engine::peer::client::{self, Dialer};
 use engine::peer::identity::Identity;
-use engine::{Standby, listeners, members_file, reports, resources};
+use engine::{Standby, listeners, resources};
 use lifecycle::RepairFailure;
 use logging as log;
 use membership::{History, Relation};
@@ -19,8 +19,9 @@ use raft::{Index, MemberId};
 use rand::seq::IndexedRandom as _;
 use replica::{CheckedCopy, Classify, Finding, Repair};
 use settings::{Config, Settings};
+use upkeep::{Survey, members_file, reports};
 
-use super::survey::Survey;
+use crate::env::Env;
 
 /// Lasts from the first attempt to repair until the next start.
 pub struct Repairer {
@@ -39,7 +40,7 @@ impl Repairer {
             false => Standby::between_runs(config.clone(), "this member is repairing its database").ok(),
         };
         let history = (!config.members_file.is_empty())
-            .then(|| bootstrap::unusable::read_history(config, Finding::DamagedDatabase));
+            .then(|| crate::unusable::read_history(config, Finding::DamagedDatabase));
         Repairer { _standby: standby, history }
     }
 
@@ -61,8 +62,8 @@ async fn replace_database(
     resources::resolve(&mut config);
     listeners::generate_certificates(&mut config).map_err(local)?;
     let (disk, dialer) = (Arc::new(OsDisk) as Arc<dyn Disk>, Dialer::new(&config).map_err(local)?);
-    let dir = bootstrap::data_dir(&disk, &config);
-    let repair = dir.begin_repair(bootstrap::unix_seconds()).map_err(|error| match error.finding() {
+    let dir = crate::data_dir(&disk, &config);
+    let repair = dir.begin_repair(engine::unix_seconds()).map_err(|error| match error.finding() {
         // A new database does not bring back votes, or undo entries that were committed without a quorum.
         Some(Finding::DamagedLog | Finding::FalseMembers) => (RepairFailure::Hopeless, error.into()),
         _ => local(error),
@@ -70,14 +71,14 @@ async fn replace_database(
     let identity = Identity {
         id: MemberId(repair.ids.member),
         cluster_id: repair.ids.cluster,
-        version: bootstrap::announced_version(&config),
+        version: engine::announced_version(&config),
         urls: config.advertise_peer_urls.iter().map(ToString::to_string).collect(),
-        origin: bootstrap::database(&disk, &config).origin(&config.wal_path()),
+        origin: crate::database(&disk, &config).origin(&config.wal_path()),
         origin_logged: Arc::default(),
     };
-    let initial = bootstrap::initial_members(&config).unwrap_or_default();
+    let initial = crate::initial_members(&config).unwrap_or_default();
     let logged = repair.members();
-    bootstrap::moved::check(&config, repair.ids.member, &logged, &dialer)
+    crate::moved::check(&config, repair.ids.member, &logged, &dialer)
         .map_err(|error| (RepairFailure::Hopeless, error.into()))?;
     // After a rescue, the settings still name the members that it has removed.
     let is_alone = logged.list.keys().eq([&repair.ids.member]);
@@ -88,7 +89,7 @@ async fn replace_database(
             RepairFailure::Hopeless,
             format!(
                 "there is no other member; run '{} --in-place'",
-                bootstrap::data_dir(&disk, &config).salvage_command()
+                crate::data_dir(&disk, &config).salvage_command()
             )
             .into(),
         ));

@@ -13,7 +13,7 @@ use settings::Settings;
 /// Interval at which the files are read, and the others are asked while something is amiss.
 pub const INTERVAL: Duration = Duration::from_secs(1);
 /// Pause before a rescue that has failed is tried again.
-pub(crate) const RESCUE_PAUSE: Duration = Duration::from_secs(60);
+pub const RESCUE_PAUSE: Duration = Duration::from_secs(60);
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 async fn read_file(path: String) -> io::Result<Vec<u8>> {
@@ -106,7 +106,7 @@ pub async fn run_rescue(config: &Settings, mut args: Vec<String>, approval: &App
 }
 
 /// Runs `etcdutl` with access to the backup. Returns its standard output and its standard error.
-pub(crate) async fn run_etcdutl(
+pub async fn run_etcdutl(
     config: &Settings,
     mut args: Vec<String>,
     temp_dir: PathBuf,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use ::raft::{Index, MemberId, Role, Snapshot};
 use disk::{Disk, MemDisk, Open};
+use engine::peer::rpc_client::Cluster;
 use node::{Input, Node, Proposal};
 use prost::Message as _;
 use proto::{etcdserverpb as pb, raftpb};
@@ -14,9 +15,8 @@ use settings::Config;
 use store::Store;
 use wal::{SnapshotRecord, Wal, codec};
 
-use super::RestoredMember;
-use super::tests::{boot, new_member_config};
-use crate::peer::rpc_client::Cluster;
+use crate::RestoredMember;
+use crate::tests::{boot, new_member_config};
 
 type Outcome<T> = Result<T, Box<dyn std::error::Error>>;
 

@@ -2,17 +2,17 @@
 //!
 //! A member of 3.4 that is down during this check can only return as Balsa.
 
+use engine::peer::client::Dialer;
+use engine::peer::rpc_client;
 use futures_util::future::join_all;
 use settings::Config;
 use store::{Member, Version};
 
-use super::Error;
-use crate::peer::client::Dialer;
-use crate::peer::rpc_client;
+use crate::Error;
 
 /// Fails if one of `members` answers with a version below 3.5. Members that are down do not count, so that a cluster can
 /// be stopped and switched as a whole.
-pub(super) async fn refuse(
+pub(crate) async fn refuse(
     members: impl IntoIterator<Item = &Member>,
     config: &Config,
     dialer: &Dialer,
@@ -37,7 +37,7 @@ pub(super) async fn refuse(
 }
 
 /// Leaves out this member, which does not serve its own URLs yet.
-pub(super) fn others<'a>(members: impl IntoIterator<Item = &'a Member>, config: &Config) -> Vec<&'a Member> {
+pub(crate) fn others<'a>(members: impl IntoIterator<Item = &'a Member>, config: &Config) -> Vec<&'a Member> {
     let own: Vec<String> = config.advertise_peer_urls.iter().map(ToString::to_string).collect();
     members.into_iter().filter(|member| !member.peer_urls.iter().any(|url| own.contains(url))).collect()
 }

@@ -9,9 +9,9 @@ use grpc::response_body::Body;
 use http::{Request, Response, StatusCode};
 use membership::{Answer, Answers, Beginning, Bootstrap, List, Report, Running, State};
 
-use crate::end::StartError;
-use crate::peer::client::Dialer;
-use crate::peer::identity::{self, header_str};
+use engine::end::StartError;
+use engine::peer::client::Dialer;
+use engine::peer::identity::{self, header_str};
 
 /// The path of a [`Report`] on the peer ports.
 pub const PATH: &str = "/balsa/members/1/report";
@@ -34,7 +34,7 @@ pub fn respond(report: &Report) -> Response<Body> {
 }
 
 /// Returns the response of a member that does not serve for `/members`, and for all other paths.
-pub(crate) fn respond_as_text(report: &Report) -> Response<Body> {
+pub fn respond_as_text(report: &Report) -> Response<Body> {
     let text = match &report.bootstrap {
         Some(Bootstrap::Ready(cluster)) => format!("{READY}{cluster:x}"),
         Some(Bootstrap::Objects(reason)) => reason.clone(),
@@ -57,7 +57,7 @@ pub async fn ask_others(dialer: &Dialer, list: &List, own: &str) -> Answers {
 }
 
 /// Like [`ask`], but makes a report of what any release of etcd or Balsa says.
-pub(crate) async fn ask_any_release(dialer: &Dialer, addresses: Vec<Vec<String>>) -> Answers {
+pub async fn ask_any_release(dialer: &Dialer, addresses: Vec<Vec<String>>) -> Answers {
     ask_each(addresses, |url| async move {
         let partial = match parse(&get(dialer, &url, PATH, WAITING_TIMEOUT).await?, &url) {
             Ok(Answer::Report(report)) if is_complete(&report) => return Ok(Answer::Report(report)),

@@ -5,6 +5,11 @@ use std::future::{pending, ready};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use engine::listeners::BoundListener;
+use engine::peer::client::Dialer;
+use engine::peer::identity;
+use engine::peer::rpc_client::Cluster;
+use engine::standby::Standby;
 use grpc::http1::HttpHandler;
 use lifecycle::wait::{Action, CALLERS_MAX, Files, NewCluster, Situation, Waiter};
 use logging as log;
@@ -14,18 +19,13 @@ use replica::{Finding, FirstStart, Ids};
 use settings::{ClusterState, Settings};
 use store::Member;
 use tokio::time::sleep;
+use upkeep::members_file::{self, Attempts};
+use upkeep::{BackupProbe, reports};
 
-use super::objection::{self, BackupProbe};
-use super::rescue::{self, Preview};
-use super::unusable::{self, Listing};
-use super::{Error, StartError, join, moved, new_cluster, old_peers, own_member};
-use crate::listeners::BoundListener;
-use crate::members_file::{self, Attempts};
-use crate::peer::client::Dialer;
-use crate::peer::identity;
-use crate::peer::rpc_client::Cluster;
-use crate::reports;
-use crate::standby::Standby;
+use crate::objection;
+use crate::rescue::{self, Preview};
+use crate::unusable::{self, Listing};
+use crate::{Error, StartError, join, moved, new_cluster, old_peers, own_member};
 
 /// Pause before each round of questions. A cluster that lists this member calls it several times meanwhile.
 const ROUND_PAUSE: Duration = Duration::from_millis(500);
@@ -36,7 +36,7 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Why a member does not start at once.
 #[derive(Clone, Copy)]
-pub(super) enum Obstacle<'a> {
+pub(crate) enum Obstacle<'a> {
     /// It has no log, and has this backup.
     NoLog(&'a BackupProbe),
     /// It has failed on the listed files with this error.
@@ -54,7 +54,7 @@ pub enum Outcome {
 }
 
 /// What a wait needs.
-pub(super) struct Wait<'a> {
+pub(crate) struct Wait<'a> {
     pub config: &'a Settings,
     pub obstacle: Obstacle<'a>,
     pub dialer: &'a Dialer,
@@ -88,7 +88,7 @@ struct Rounds<'a> {
 
 impl Wait<'_> {
     /// Waits until the member may try to start.
-    pub(super) async fn run(&self) -> Result<Outcome, StartError> {
+    pub(crate) async fn run(&self) -> Result<Outcome, StartError> {
         let config = self.config;
         let files = match self.obstacle {
             Obstacle::NoLog(_) => objection::files_without_log(config),
@@ -384,27 +384,23 @@ fn peer_handler(shared: Arc<Shared>) -> HttpHandler {
     })
 }
 
-/// Keeps a member alive that has failed with `error`, until it should try to start again. `is_mounted` tells when
-/// [`Finding::Unmounted`] ends. Clients find closed ports meanwhile. Must be called inside a runtime.
-pub async fn until_usable(
-    config: &Settings,
-    finding: Finding,
-    error: &str,
-    is_mounted: impl Fn() -> bool,
-) -> Result<Outcome, StartError> {
+/// Keeps a member alive that has failed with `error`, until it should try to start again. Clients find closed
+/// ports meanwhile. Must be called inside a runtime.
+pub async fn until_usable(config: &Settings, finding: Finding, error: &str) -> Result<Outcome, StartError> {
     let mut files = Listing::of(config);
     let standby =
         Standby::between_runs(config.clone(), &format!("this member waits: {}", finding.summary()))?;
     let mut config = config.clone();
-    crate::listeners::generate_certificates(&mut config)?;
+    engine::listeners::generate_certificates(&mut config)?;
     let wait = Wait {
         config: &config,
         obstacle: Obstacle::Unusable { finding, error, files: &files },
         dialer: &Dialer::new(&config)?,
         standby: &standby,
-        peer_listeners: &crate::listeners::bind_peers(&config)?,
+        peer_listeners: &engine::listeners::bind_peers(&config)?,
         have_files_changed: &|| {
-            Listing::of(&config) != files || finding == Finding::Unmounted && is_mounted()
+            Listing::of(&config) != files
+                || finding == Finding::Unmounted && crate::inspect::check_volumes(&config).is_ok()
         },
     };
     let outcome = wait.run().await?;

@@ -8,15 +8,14 @@ use lifecycle::wait::Situation;
 use membership::List;
 use membership::rescue::{self, Approval};
 use settings::Settings;
-
-use crate::members_file::{self, Attempts, RESCUE_PAUSE};
+use upkeep::members_file::{self, Attempts, RESCUE_PAUSE};
 
 /// All members must print the same token. It is new, because each restored cluster begins a timeline.
-pub(super) fn restore_token(last_timeline: u64) -> String {
+pub(crate) fn restore_token(last_timeline: u64) -> String {
     format!("--initial-cluster-token=restored-after-timeline-{last_timeline}")
 }
 
-pub(super) async fn restore(
+pub(crate) async fn restore(
     config: &Settings,
     situation: &Situation,
     approval: Approval,
@@ -35,7 +34,7 @@ pub(super) async fn restore(
 }
 
 /// What a salvage would give.
-pub(super) struct Preview {
+pub(crate) struct Preview {
     /// The report of the dry run, or its error.
     pub text: String,
     /// The code that approves the salvage, if one is possible.
@@ -46,7 +45,7 @@ pub(super) struct Preview {
 }
 
 impl Preview {
-    pub(super) async fn make(config: &Settings, situation: &Situation) -> Preview {
+    pub(crate) async fn make(config: &Settings, situation: &Situation) -> Preview {
         let alone = salvage_args(config, situation);
         let with_backup = [alone.clone(), members_file::backup_flags(config)].concat();
         let error = match Preview::dry_run(config, with_backup).await {
@@ -89,14 +88,14 @@ impl Preview {
     }
 
     /// Returns [`Situation::salvage`].
-    pub(super) fn code(&self) -> Option<Result<String, String>> {
+    pub(crate) fn code(&self) -> Option<Result<String, String>> {
         let is_recent = self.expires.is_none_or(|at| Instant::now() < at);
         is_recent.then(|| self.code.clone().ok_or_else(|| self.text.clone()))
     }
 }
 
 /// Salvages the files in place. The backup may have changed since the offer, and then the error is the new preview.
-pub(super) async fn salvage(
+pub(crate) async fn salvage(
     config: &Settings,
     situation: &Situation,
     approval: &Approval,

@@ -1,11 +1,11 @@
 //! Keeps a copy of a member with `--members-file` from its original, whose ids and peers it has. Only its own peer URLs
 //! tell the two apart.
 
+use engine::peer::client::Dialer;
 use settings::Settings;
 use store::Members;
 
-use super::Error;
-use crate::peer::client::Dialer;
+use crate::Error;
 
 /// Checks the start or the repair of the member `id`, whose files have the `stored` members. With `--update-peer-urls`,
 /// it restricts `dialer` to the listed URLs.
@@ -35,7 +35,7 @@ pub fn check(config: &Settings, id: u64, stored: &Members, dialer: &Dialer) -> R
 }
 
 /// Returns whether `urls` lead to this member, as far as its settings tell. Blocks to resolve names.
-pub(super) fn is_at(config: &Settings, urls: &[String]) -> bool {
+pub(crate) fn is_at(config: &Settings, urls: &[String]) -> bool {
     let advertised = Vec::from_iter(config.advertise_peer_urls.iter().map(ToString::to_string));
     !config.has_own_peer_urls()
         || advertised.iter().any(|url| urls.contains(url))

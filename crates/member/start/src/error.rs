@@ -1,0 +1,61 @@
+//! The errors of a start.
+
+use engine::end::{Fatal, StartError};
+use engine::opened::LaunchError;
+use replica::{Classify, DataDirError, Finding};
+use thiserror::Error;
+
+use crate::registry;
+
+/// An error that prevents a member from starting.
+#[derive(Debug, Error)]
+pub enum Error {
+    #[error(transparent)]
+    DataDir(#[from] DataDirError),
+    #[error("{0}")]
+    Config(String),
+    #[error("failed to join discovery cluster ({0})")]
+    Discovery(#[from] registry::Error),
+    #[error("this member advertises {advertised}, but its data belongs to the member at {stored}")]
+    Moved { advertised: String, stored: String },
+    /// A repair has given up.
+    #[error(transparent)]
+    Repair(Fatal),
+    #[error(transparent)]
+    Other(#[from] StartError),
+}
+
+impl Error {
+    /// Wraps an error that says nothing about the data.
+    pub fn other(error: impl Into<StartError>) -> Error {
+        Error::Other(error.into())
+    }
+
+    /// Returns what is wrong with the data, if that is the cause.
+    pub fn finding(&self) -> Option<Finding> {
+        match self {
+            Error::DataDir(error) => error.finding(),
+            Error::Moved { .. } => Some(Finding::Moved),
+            Error::Repair(fatal) => fatal.finding(),
+            Error::Config(_) | Error::Discovery(_) | Error::Other(_) => None,
+        }
+    }
+
+    /// Returns the error as programs get it.
+    pub fn into_boxed(self) -> StartError {
+        match self {
+            Error::Other(error) => error,
+            Error::Repair(fatal) => fatal.into(),
+            error => error.into(),
+        }
+    }
+}
+
+impl From<LaunchError> for Error {
+    fn from(error: LaunchError) -> Error {
+        match error {
+            LaunchError::Data(error) => error.into(),
+            LaunchError::System(error) => Error::other(error),
+        }
+    }
+}
