@@ -3,7 +3,7 @@
 #[cfg(feature = "hickory")]
 mod hickory;
 
-use tls::net::Resolver;
+use system::net::Resolver;
 
 #[cfg(feature = "hickory")]
 pub use self::hickory::{lookup_error, records, resolver};

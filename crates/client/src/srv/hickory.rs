@@ -6,7 +6,7 @@ use hickory_resolver::net::NetError;
 use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::proto::rr::Name;
 use hickory_resolver::proto::rr::rdata::SRV;
-use tls::net::{Config, Resolver};
+use system::net::{Config, Resolver};
 
 /// Returns a resolver with the system's configuration.
 ///
@@ -42,7 +42,7 @@ fn build(settings: Config) -> Result<TokioResolver, NetError> {
 pub async fn records(resolver: &TokioResolver, name: &str) -> Result<Vec<SRV>, String> {
     let response = async { resolver.srv_lookup(Name::from_str_relaxed(name)?).await }.await;
     let response = response.map_err(|error| lookup_error(name, &error))?;
-    tls::net::srv_records(name, response.answers().iter().map(|record| &record.data))
+    system::net::srv_records(name, response.answers().iter().map(|record| &record.data))
 }
 
 /// Formats an error of the resolver in the same way as Go.

@@ -22,7 +22,8 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("mvcc", &["kubestore", "backend", "load", "proto"]),
     ("store", &["golang", "mvcc", "backend", "proto"]),
     ("replica", &["initial", "node", "store", "mvcc", "backend", "wal", "disk", "raft", "proto"]),
-    ("tls", &[]),
+    ("tls", &["system"]),
+    ("system", &[]),
     ("audit", &[]),
     ("load", &["kubestore"]),
     ("golang", &[]),
@@ -34,14 +35,15 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("lifecycle", &["initial", "membership", "replica", "store"]),
     ("restore", &["replica", "golang", "initial", "store", "mvcc", "backend", "wal", "disk", "raft"]),
     ("backup", &["replica", "store", "mvcc", "backend", "wal", "disk", "raft", "proto"]),
-    ("objects", &["backup", "disk", "http1", "tls"]),
+    ("objects", &["system", "backup", "disk", "http1", "tls"]),
     ("logging", &["disk", "golang", "tls"]),
-    ("grpc", &["golang", "http2", "logging", "proto", "tls"]),
+    ("grpc", &["system", "golang", "http2", "logging", "proto", "tls"]),
     ("introspect", &["grpc"]),
     ("settings", &["golang", "initial", "logging", "store", "tls"]),
     (
         "engine",
         &[
+            "system",
             "backend",
             "disk",
             "golang",
@@ -66,6 +68,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "service",
         &[
+            "system",
             "audit",
             "backend",
             "engine",
@@ -91,6 +94,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "upkeep",
         &[
+            "system",
             "tls",
             "membership",
             "initial",
@@ -115,6 +119,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "member",
         &[
+            "system",
             "start",
             "disk",
             "lifecycle",
@@ -130,6 +135,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "start",
         &[
+            "system",
             "backend",
             "client",
             "disk",
@@ -152,10 +158,13 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
             "wal",
         ],
     ),
-    ("proxy", &["cli", "client", "golang", "grpc", "http2", "introspect", "logging", "proto", "tls"]),
+    (
+        "proxy",
+        &["system", "cli", "client", "golang", "grpc", "http2", "introspect", "logging", "proto", "tls"],
+    ),
     ("server", &["member", "proxy", "cli", "logging", "disk", "golang", "initial", "store", "tls"]),
     ("balsa", &["member", "client", "golang", "proto", "tls"]),
-    ("client", &["http1", "tls", "proto"]),
+    ("client", &["system", "http1", "tls", "proto"]),
     ("http1", &[]),
     ("http2", &[]),
     ("json", &["proto"]),
@@ -184,6 +193,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "etcdctl",
         &[
+            "system",
             "membership",
             "load",
             "cli",
@@ -202,13 +212,14 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "offline",
         &[
-            "cli", "terminal", "golang", "initial", "restore", "tls", "store", "mvcc", "backend", "disk",
-            "proto",
+            "system", "cli", "terminal", "golang", "initial", "restore", "tls", "store", "mvcc", "backend",
+            "disk", "proto",
         ],
     ),
     (
         "etcdutl",
         &[
+            "system",
             "salvage",
             "tls",
             "offline",
@@ -255,8 +266,8 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "bench",
         &[
-            "cli", "terminal", "client", "cluster", "golang", "http2", "tls", "node", "store", "mvcc",
-            "backend", "wal", "disk", "raft", "proto",
+            "system", "cli", "terminal", "client", "cluster", "golang", "http2", "tls", "node", "store",
+            "mvcc", "backend", "wal", "disk", "raft", "proto",
         ],
     ),
     ("cluster", &[]),
@@ -304,6 +315,7 @@ const ASYNC: &[&str] = &[
     "grpc",
     "http1",
     "client",
+    "system",
     "tls",
     "etcdctl",
     "objects",
@@ -314,8 +326,8 @@ const ASYNC: &[&str] = &[
 
 /// Crates with the I/O of members and proxies, which must survive a lack of threads and resolve names in one way.
 const SERVING: &[&str] = &[
-    "server", "member", "engine", "start", "service", "upkeep", "proxy", "grpc", "client", "tls", "objects",
-    "logging", "initial",
+    "server", "member", "engine", "start", "service", "upkeep", "proxy", "grpc", "client", "system", "tls",
+    "objects", "logging", "initial",
 ];
 
 /// Crates that may read the clock.
@@ -332,6 +344,7 @@ const CLOCKS: &[&str] = &[
     "grpc",
     "logging",
     "client",
+    "system",
     "tls",
     "etcdctl",
     "etcdutl",
@@ -359,6 +372,7 @@ const FILES: &[&str] = &[
     "grpc",
     "logging",
     "client",
+    "system",
     "tls",
     "etcdctl",
     "etcdutl",
@@ -384,7 +398,7 @@ const UNSAFE: &[&str] = &[
     "crates/core/disk/tests/both_disks.rs",
     "crates/core/disk/tests/faults.rs",
     "crates/core/backend/src/bolt/db.rs",
-    "crates/net/tls/src/linkage.rs",
+    "crates/net/system/src/linkage.rs",
     "crates/dev/torture/src/seccomp.rs",
     "crates/dev/torture/src/shaper.rs",
 ];
@@ -586,10 +600,13 @@ fn source(name: &str, text: &str, found: &mut Vec<String>) -> Vec<CodePath> {
                 || has("tokio") && has("fs")
                 || has("std") && has("thread") && has("spawn")
             {
-                report(path, "this panics if no thread can be started; use tls::blocking or thread::Builder");
+                report(
+                    path,
+                    "this panics if no thread can be started; use system::blocking or thread::Builder",
+                );
             }
-            if krate != "tls" && (has("ToSocketAddrs") || has("lookup_host")) {
-                report(path, "names must be resolved with tls::net");
+            if krate != "system" && (has("ToSocketAddrs") || has("lookup_host")) {
+                report(path, "names must be resolved with system::net");
             }
         }
         if !UNSAFE.contains(&name) && has("unsafe") {

@@ -248,7 +248,7 @@ pub(crate) fn flags_of(config: &Settings) -> Flags {
 }
 
 pub(crate) fn event_of_start(error: &Error) -> Event {
-    let lacks_threads = tls::blocking::is_lack_of_threads(&error.to_string());
+    let lacks_threads = system::blocking::is_lack_of_threads(&error.to_string());
     Event::StartFailed { finding: error.finding(), lacks_threads }
 }
 

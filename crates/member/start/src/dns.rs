@@ -6,7 +6,7 @@ use client::srv::service_name;
 use golang::Url;
 use logging as log;
 use settings::Config;
-use tls::net::Resolver;
+use system::net::Resolver;
 
 /// Returns the members in the SRV records, in the form of `--initial-cluster`. The member with an address of
 /// `--initial-advertise-peer-urls` gets the name of this member. The others are numbered.

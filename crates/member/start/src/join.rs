@@ -10,7 +10,7 @@ use initial::{Retry, same_addresses, same_urls};
 use logging as log;
 use settings::{ClusterState, Config};
 use store::{Member, Version};
-use tls::net::lookup_blocking;
+use system::net::lookup_blocking;
 
 use crate::{Error, initial_members, own_member, wait_for_dns};
 

@@ -342,7 +342,7 @@ pub fn initial_members(config: &Config) -> Result<Vec<store::Member>, Error> {
 }
 
 fn check_advertised(config: &Config, own: &store::Member) -> Result<(), Error> {
-    initial::check_advertised(own, &config.advertise_peer_urls, tls::net::lookup_blocking, &wait_for_dns())
+    initial::check_advertised(own, &config.advertise_peer_urls, system::net::lookup_blocking, &wait_for_dns())
         .map_err(Error::Config)
 }
 

@@ -39,5 +39,5 @@ pub(crate) fn is_at(config: &Settings, urls: &[String]) -> bool {
     let advertised = Vec::from_iter(config.advertise_peer_urls.iter().map(ToString::to_string));
     !config.has_own_peer_urls()
         || advertised.iter().any(|url| urls.contains(url))
-        || initial::same_addresses(&advertised, urls, tls::net::lookup_blocking, &|_, _| false) == Ok(true)
+        || initial::same_addresses(&advertised, urls, system::net::lookup_blocking, &|_, _| false) == Ok(true)
 }

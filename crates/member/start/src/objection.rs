@@ -110,7 +110,7 @@ async fn find_objection(
 
 async fn inspect_backup(backup: &BackupProbe) -> BackupContent {
     let backup = backup.clone();
-    let content = tls::blocking::run(move || backup()).await;
+    let content = system::blocking::run(move || backup()).await;
     content.unwrap_or_else(|| BackupContent::Unusable("no thread is available".into()))
 }
 

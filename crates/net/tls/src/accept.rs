@@ -20,7 +20,7 @@ use tokio_rustls::server::TlsStream;
 use crate::allow::AllowList;
 use crate::certificate::{Names, hex, parse};
 use crate::client_hello::Hello;
-use crate::files::Reloadable;
+use crate::files::{Reloadable, reloadable};
 use crate::revocation::{Registration, RevocationList};
 use crate::server_name::{self, Restoring};
 use crate::stream::Revocable;
@@ -156,7 +156,7 @@ impl Acceptor {
             preferred_provider: Protocols::without_slow_groups(&provider),
             provider,
             versions: protocols.versions()?,
-            credentials: Reloadable::new([&files.cert_file, &files.key_file, &files.trusted_ca_file], load),
+            credentials: reloadable([&files.cert_file, &files.key_file, &files.trusted_ca_file], load),
             revocations: RevocationList::watch(&files.crl_file, &files.trusted_ca_file)?,
         };
         acceptor.credentials.get()?;

@@ -2,8 +2,9 @@
 
 use std::net::IpAddr;
 
+use system::net::{Hosts, Resolver};
+
 use crate::certificate::Names;
-use crate::net::{Hosts, Resolver};
 
 /// Checks that a certificate is valid for the address of the peer. The error has etcd's text.
 ///

@@ -12,7 +12,7 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::allow::AllowList;
-use crate::files::Reloadable;
+use crate::files::{Reloadable, reloadable};
 use crate::revocation::RevocationList;
 use crate::stream::Revocable;
 use crate::text::{error_text, tls_text};
@@ -74,7 +74,7 @@ impl Connector {
             provider,
             versions: protocols.versions()?,
             alpn: alpn.iter().map(|name| name.as_bytes().to_vec()).collect(),
-            identity: Reloadable::new([&files.cert_file, &files.key_file, &files.ca_file], identity),
+            identity: reloadable([&files.cert_file, &files.key_file, &files.ca_file], identity),
             revocations: None,
             is_anonymous: false,
         };

@@ -11,7 +11,6 @@
 mod accept;
 mod address;
 mod allow;
-pub mod blocking;
 mod certificate;
 mod chain;
 mod client_hello;
@@ -21,9 +20,7 @@ mod files;
 #[doc(hidden)]
 pub mod fuzz;
 mod generate;
-mod linkage;
 mod long_reads;
-pub mod net;
 mod p521;
 mod pem;
 #[cfg(feature = "pkcs11")]
@@ -60,6 +57,12 @@ pub struct Error(String);
 impl Error {
     pub(crate) fn new(text: impl Into<String>) -> Error {
         Error(text.into())
+    }
+}
+
+impl From<String> for Error {
+    fn from(text: String) -> Error {
+        Error(text)
     }
 }
 

@@ -18,7 +18,7 @@ use x509_parser::revocation_list::CertificateRevocationList;
 
 use crate::certificate::{hex, parse};
 use crate::chain::Certificate;
-use crate::files::Reloadable;
+use crate::files::{Reloadable, reloadable};
 use crate::{Error, files, pem};
 
 /// Interval at which a list is checked for changes while connections are open.
@@ -85,7 +85,7 @@ impl RevocationList {
         let [crl_file, ca_file] = paths.clone();
         let list = Arc::new(RevocationList {
             path: path.to_owned(),
-            revoked: Reloadable::new(&paths, move || RevokedSerials::read(&crl_file, &ca_file).map(Arc::new)),
+            revoked: reloadable(&paths, move || RevokedSerials::read(&crl_file, &ca_file).map(Arc::new)),
             connections: Mutex::default(),
             next_id: AtomicU64::new(0),
             watcher: Mutex::default(),

@@ -352,7 +352,8 @@ impl Peers {
 async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
 ) -> Result<T, ReceiveError> {
-    let done = tls::blocking::run(work).await.unwrap_or_else(|| Err(std::io::ErrorKind::Interrupted.into()));
+    let done =
+        system::blocking::run(work).await.unwrap_or_else(|| Err(std::io::ErrorKind::Interrupted.into()));
     done.map_err(|error| ReceiveError::Save(error.to_string()))
 }
 

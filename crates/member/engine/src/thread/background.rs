@@ -13,7 +13,7 @@ use std::sync::{Arc, Weak};
 use futures_util::future::BoxFuture;
 use load::{Demand, Flow, Limits};
 use parking_lot::Mutex;
-use tls::blocking::Pool;
+use system::blocking::Pool;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use grpc::listener::Remote;

@@ -87,7 +87,7 @@ fn decompressor(proxy: Arc<Proxy>) -> Decompressor {
                 let _held = (charge, turn);
                 grpc::gzip::decompress(&compressed, limit_bytes)
             };
-            tls::blocking::run(decompress).await.unwrap_or(Err(status::CANCELED))
+            system::blocking::run(decompress).await.unwrap_or(Err(status::CANCELED))
         })
     })
 }

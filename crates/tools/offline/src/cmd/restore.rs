@@ -200,7 +200,7 @@ fn check_advertised(local: &Member, advertised: &[Url]) -> Result<(), String> {
         std::thread::sleep(initial::RESOLVE_PAUSE);
         std::time::Instant::now() < deadline
     };
-    initial::check_advertised(local, advertised, tls::net::lookup_blocking, &retry)
+    initial::check_advertised(local, advertised, system::net::lookup_blocking, &retry)
 }
 
 /// Starts a thread that calls `cancel` and ends the process when the process is interrupted.

@@ -15,7 +15,7 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::JoinSet;
 
 pub use config::Config;
-pub(crate) use hosts::Hosts;
+pub use hosts::Hosts;
 pub use literal::canonical;
 pub use resolver::{Resolver, srv_records};
 

@@ -4,21 +4,20 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, LazyLock};
 
 use super::literal;
-use crate::Error;
-use crate::files::Reloadable;
+use crate::Reloadable;
 
 const PATH: &str = "/etc/hosts";
 
 /// Addresses with port 0, and their names without final dots.
 #[derive(Default)]
-pub(crate) struct Hosts(Vec<(SocketAddr, String)>);
+pub struct Hosts(Vec<(SocketAddr, String)>);
 
 impl Hosts {
     /// Returns the current entries. The file can be large, so it is only parsed when it has changed.
-    pub(crate) fn read() -> Arc<Hosts> {
-        static FILE: LazyLock<Arc<Reloadable<Arc<Hosts>>>> = LazyLock::new(|| {
-            Reloadable::new(&[PATH.to_owned()], || {
-                let bytes = std::fs::read(PATH).map_err(|error| Error::new(error.to_string()))?;
+    pub fn read() -> Arc<Hosts> {
+        static FILE: LazyLock<Arc<Reloadable<Arc<Hosts>, String>>> = LazyLock::new(|| {
+            Reloadable::new(vec![PATH.to_owned()], || {
+                let bytes = std::fs::read(PATH).map_err(|error| error.to_string())?;
                 Ok(Arc::new(Hosts::parse(&String::from_utf8_lossy(&bytes))))
             })
         });
@@ -34,7 +33,8 @@ impl Hosts {
         Hosts(lines.flatten().collect())
     }
 
-    pub(crate) fn names(&self, ip: IpAddr) -> Vec<String> {
+    /// Returns the names of an address.
+    pub fn names(&self, ip: IpAddr) -> Vec<String> {
         self.0.iter().filter(|(address, _)| address.ip() == ip).map(|(_, name)| name.clone()).collect()
     }
 

@@ -79,7 +79,7 @@ impl Resolver {
     }
 
     /// Returns the names in the PTR records of an address, without final dots.
-    pub(crate) async fn names(&self, ip: IpAddr) -> Result<Vec<String>, String> {
+    pub async fn names(&self, ip: IpAddr) -> Result<Vec<String>, String> {
         let name = Name::from(ip).to_ascii();
         let found = self.search(&name, |name| self.ask(name, RecordType::PTR)).await;
         let host = |data: &RData| match data {
@@ -90,7 +90,7 @@ impl Resolver {
     }
 
     /// Returns Go's text for a failed lookup.
-    pub(crate) fn describe(&self, name: &str, reason: &str) -> String {
+    pub fn describe(&self, name: &str, reason: &str) -> String {
         format!("lookup {name} on {}: {reason}", self.0.servers[0])
     }
 

@@ -1,7 +1,7 @@
 //! A release links the same code statically and dynamically, so a program finds out at run time which it is.
 
 /// Returns whether the program can load shared libraries, such as modules for names and for keys.
-pub(crate) fn is_dynamic() -> bool {
+pub fn is_dynamic() -> bool {
     // The address of the dynamic loader.
     #[cfg(target_os = "linux")]
     #[expect(unsafe_code, reason = "/proc may be missing, and no safe wrapper returns this value")]

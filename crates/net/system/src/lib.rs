@@ -1,0 +1,9 @@
+//! Uses the operating system without blocking an event loop: resolves names, connects, runs work on other threads, and
+//! reads files again when they change.
+
+pub mod blocking;
+pub mod linkage;
+pub mod net;
+mod reloadable;
+
+pub use reloadable::Reloadable;
