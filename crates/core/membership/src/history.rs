@@ -53,7 +53,7 @@ pub enum Relation {
 
 impl History {
     /// Returns what is left in a log. The caller adds the beginning.
-    pub fn of_log(log: &wal::Wreck) -> History {
+    pub fn of_log(log: &wal::LogScan) -> History {
         let (id, cluster) = log.ids.map(|(id, cluster)| (id.0, cluster)).unzip();
         let committed = log.last_committed().map_or((0, 0), |(index, term)| (term.0, index.0));
         History { id, cluster, beginning: Beginning::default(), committed }

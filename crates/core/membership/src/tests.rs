@@ -124,7 +124,7 @@ fn table_acts_only_on_evidence() {
         ),
         (three().silent(3), silent()),
         (three().with(3, |report| report.state = State::Empty), Err(Cause::Empty)),
-        (three().wiped(3).with(3, |report| report.name = "m2".into()), Err(Cause::Stranger)),
+        (three().wiped(3).with(3, |report| report.name = "m2".into()), Err(Cause::OtherMember)),
         (three().wiped(3).with(3, stale), Err(Cause::OtherList)),
         (three().wiped(3).with(3, |report| report.state = State::Incomplete), Err(Cause::Incomplete)),
         (three().wiped(3).silent(2), silent()),

@@ -136,7 +136,7 @@ impl View {
             None => return Cause::Silent("it was not asked".into()),
         };
         match &report.state {
-            _ if report.name != name => Cause::Stranger,
+            _ if report.name != name => Cause::OtherMember,
             State::Runs(_) => Cause::OtherData,
             State::Incomplete => Cause::Incomplete,
             State::Unusable { reason, replace: None } => Cause::Unusable(reason.clone()),

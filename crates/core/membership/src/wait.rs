@@ -15,7 +15,7 @@ pub enum Cause {
     BadApproval(String),
     Silent(String),
     Unsupported,
-    Stranger,
+    OtherMember,
     OtherData,
     OtherList,
     OtherUrls,
@@ -49,7 +49,7 @@ impl Cause {
             Cause::Unsupported => {
                 "runs Go etcd, an older Balsa, or without --members-file; give it that flag"
             }
-            Cause::Stranger => {
+            Cause::OtherMember => {
                 "has an address at which another member answers; if this lasts, check DNS and the list"
             }
             Cause::OtherData => {

@@ -289,7 +289,7 @@ impl Applier {
         // The next comparison repeats a failed save.
         let _ = self
             .database
-            .update_standing(|own| own.history = Some(crate::data::standing::history_of(request)));
+            .update_status(|own| own.first_request = Some(crate::data::status::hash_of(request)));
     }
 
     /// Pins the state as soon as the requested entry is applied. May block. After an error the process must exit.
@@ -630,7 +630,7 @@ impl Applier {
     }
 
     /// Adds a snapshot to a message for a member that is too far behind, with the source for a copy of the database at
-    /// the same index. A member that [must not send](crate::Standing::sends_snapshot) reports a failed transfer instead.
+    /// the same index. A member that [must not send](crate::DataStatus::sends_snapshot) reports a failed transfer instead.
     fn attach_snapshot<C>(
         &mut self,
         mut message: Message,
@@ -638,7 +638,7 @@ impl Applier {
         results: &mut ApplyResults<C>,
     ) -> Result<(), Fatal> {
         let is_needed = lacks_quorum && self.store.members().voters().any(|id| id == message.to.0);
-        let may_send = self.database.standing().sends_snapshot(message.to.0, is_needed);
+        let may_send = self.database.data_status().sends_snapshot(message.to.0, is_needed);
         if !may_send && !self.mutation.is(Mutation::SuspectSendsSnapshot) {
             results.inputs.push(node::Input::SnapshotSent { peer: message.to, ok: false });
             return Ok(());

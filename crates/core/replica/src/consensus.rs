@@ -31,7 +31,7 @@ pub enum Work {
     Sickness(Option<Sickness>),
     /// The leader has proved the log of this member wrong. End the member.
     Contradicted(Finding),
-    /// Store this as [`crate::Past::loss`]. Must be durable before messages are sent.
+    /// Store this as [`crate::LogStatus::loss`]. Must be durable before messages are sent.
     Loss(Option<Loss>),
     /// Send messages.
     Send(Vec<Message>),
@@ -101,12 +101,12 @@ pub struct Consensus {
 }
 
 impl Consensus {
-    /// Creates the stage for a new node, whose log has this past.
-    pub fn new(mut node: Node, past: crate::data::standing::Past) -> Consensus {
-        node.restore_loss(past.loss);
+    /// Creates the stage for a new node, whose log has this status.
+    pub fn new(mut node: Node, log_status: crate::data::status::LogStatus) -> Consensus {
+        node.restore_loss(log_status.loss);
         // The first election has the term 2, and only a restore or a founder takes a snapshot before it.
         let raft = node.raft();
-        if past.origin == crate::Origin::Other
+        if log_status.origin == crate::Origin::Other
             && raft.first_index() > Index(1)
             && raft.term_at(raft.last_index()) == Some(raft::Term(1))
         {

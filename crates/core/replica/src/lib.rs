@@ -60,17 +60,17 @@ pub use consensus::{Consensus, Work};
 pub use data::advice::{replace_command, shell_word};
 pub use data::classify::Classify;
 pub use data::database::Database;
-pub use data::reading::{Doubt, Findings, Reading};
+pub use data::reading::{Findings, Problem, Reading};
 pub use data::received::{
     InstallOutput, Installation, ReceivedDatabase, SnapshotError, UNUSABLE_DATABASE, check_snapshot,
 };
 pub use data::replay;
-pub use data::standing::{Condition, Origin, Past, Standing};
 pub use data::start::{
     CheckedCopy, DataDir, DataDirError, FirstStart, Ids, Judged, Repair, RestartOptions, StartEnv,
     StartEvent, StartedMember,
 };
-pub use data::verdict::{Action, Finding, Purpose, Rival};
+pub use data::status::{Condition, DataStatus, LogStatus, Origin};
+pub use data::verdict::{Action, Finding, OtherCluster, Purpose};
 pub use event_queue::EventQueue;
 pub use expiry::LeasedKeys;
 pub use files::{FileJob, FileOutput, FileStep, ReadEntries, Retention, SnapshotFiles};
@@ -88,7 +88,7 @@ pub use stage::Stage;
 pub use synced::SyncedIndex;
 pub use upkeep::compaction::{AutoCompaction, RetainedRevisions};
 pub use upkeep::compaction_pace::CompactionPace;
-pub use upkeep::comparison::{Agreement, Comparison, PinRequest, Pinned, Rendezvous, Roll, Verdict};
+pub use upkeep::comparison::{Agreement, Comparison, PinRequest, Pinned, Rendezvous, Roster, Verdict};
 pub use upkeep::own_alarm::{OriginFile, OwnAlarm};
 pub use upkeep::schedule::{Duty, Schedule};
 pub use upkeep::space::{SpaceAction, SpaceKeeper, SpaceLimits, SpaceState, Turn};

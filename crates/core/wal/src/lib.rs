@@ -15,11 +15,11 @@ mod reader;
 mod record;
 mod remains;
 mod repair;
+mod scan;
 mod segment;
 pub mod snap;
 mod tail;
 mod wal;
-mod wreck;
 
 pub use error::Error;
 pub use reader::{
@@ -28,9 +28,9 @@ pub use reader::{
 };
 pub use record::Kind;
 pub use remains::Remains;
+pub use scan::LogScan;
 pub use tail::Tail;
 pub use wal::{Unopened, Wal};
-pub use wreck::Wreck;
 
 use raft::{ConfState, HardState, Index, MemberId, Snapshot, Term};
 

@@ -136,7 +136,7 @@ impl Segment {
     }
 
     /// Appends an empty length field to a file that ends with its last record, at `len`. Without zeros after that
-    /// record, [`crate::Wreck`] must assume that the file was cut off. The log is valid either way, so errors are ignored.
+    /// record, [`crate::LogScan`] must assume that the file was cut off. The log is valid either way, so errors are ignored.
     pub(crate) fn mark_end(&self, len: u64) {
         let _ = self.file.set_len(len + crate::record::HEADER_LEN);
     }

@@ -212,7 +212,7 @@ fn log_has_an_intact_end_after_a_start_on_a_full_disk() {
     let (disk, mem, mut wal) = create_wal(SMALL_SEGMENTS);
     wal.append(Some(&state(1, 1)), &[entry(1, 1, vec![7; 30])]).unwrap();
     wal.close().unwrap();
-    let is_damaged = || wal::Wreck::read(&*disk, dir()).unwrap().has_damaged_end;
+    let is_damaged = || wal::LogScan::read(&*disk, dir()).unwrap().has_damaged_end;
 
     mem.leave_free(0);
     let (mut wal, _) = Wal::open(disk.clone(), dir(), &Default::default(), SMALL_SEGMENTS).unwrap();

@@ -213,11 +213,12 @@ impl Report {
             true => replica::DataDir::new(database, dir, wal::Options::default()).inspect(&Start)?,
             false => replica::Findings::stored(&database)?,
         };
-        self.notes.extend(findings.calling_for(Purpose::Check, Action::Warn).map(|doubt| doubt.text.clone()));
-        for doubt in findings.calling_for(Purpose::Check, Action::Stop) {
+        self.notes
+            .extend(findings.calling_for(Purpose::Check, Action::Warn).map(|problem| problem.text.clone()));
+        for problem in findings.calling_for(Purpose::Check, Action::Stop) {
             // The notes describe a start.
             self.notes.clear();
-            self.problem(data_dir, &doubt.text);
+            self.problem(data_dir, &problem.text);
         }
         Ok(())
     }

@@ -119,10 +119,10 @@ impl PinnedCopy {
         PinnedCopy { source: Arc::new(source), database, is_disputed: false }
     }
 
-    /// Returns the copy of a Raft snapshot. The applier has [accepted](replica::Standing::sends_snapshot) a dispute that
+    /// Returns the copy of a Raft snapshot. The applier has [accepted](replica::DataStatus::sends_snapshot) a dispute that
     /// exists by now.
     pub(crate) fn of_snapshot(source: SnapshotSource, database: Database) -> PinnedCopy {
-        PinnedCopy { is_disputed: database.standing().is_disputed(), ..PinnedCopy::new(source, database) }
+        PinnedCopy { is_disputed: database.data_status().is_disputed(), ..PinnedCopy::new(source, database) }
     }
 
     pub fn source(&self) -> &Arc<SnapshotSource> {
@@ -135,14 +135,14 @@ impl PinnedCopy {
     }
 
     fn read_up_to(&self, offset: u64, bytes: usize) -> Result<Bytes, CopyError> {
-        let standing = self.database.standing();
-        if standing.is_damaged() || standing.is_disputed() && !self.is_disputed {
+        let data_status = self.database.data_status();
+        if data_status.is_damaged() || data_status.is_disputed() && !self.is_disputed {
             return Err(CopyError::Suspect);
         }
         let mut chunk = vec![0; bytes];
         let read = self.source.read_at(&mut chunk, offset);
         if read.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::InvalidData) {
-            self.database.doubt();
+            self.database.request_comparison();
         }
         match read? {
             0 => Err(io::Error::other("unexpected EOF").into()),

@@ -72,7 +72,7 @@ struct Shared {
 }
 
 impl Failure {
-    /// See [`crate::Host::on_fatal`]. Damage is recorded in the standing of `database`.
+    /// See [`crate::Host::on_fatal`]. Damage is recorded in the data status of `database`.
     pub fn new(on_fatal: Option<fn(&Fatal)>, database: Option<Database>) -> Failure {
         Failure(Arc::new(Shared { first: OnceLock::new(), was_set: Notify::new(), on_fatal, database }))
     }
@@ -109,9 +109,9 @@ impl Failure {
     }
 
     /// Stores a fact about the log, or ends the member. Blocks.
-    pub fn record(&self, change: impl FnOnce(&mut replica::Past)) {
+    pub fn record(&self, change: impl FnOnce(&mut replica::LogStatus)) {
         if let Some(database) = &self.0.database
-            && let Err(error) = database.update_past(change)
+            && let Err(error) = database.update_log_status(change)
         {
             self.set("failed to write a marker in the data directory", &error);
         }

@@ -394,13 +394,13 @@ impl Engine {
         let _ = self.is_wrong.subscribe().wait_for(|is_wrong| *is_wrong && self.database.is_wrong()).await;
     }
 
-    /// Passes the standing of the database to the node and to running requests.
-    pub fn publish_standing(&self) {
+    /// Passes the data status of the database to the node and to running requests.
+    pub fn publish_status(&self) {
         self.is_wrong.send_if_modified(|is_wrong| {
             *is_wrong = self.database.is_wrong();
             *is_wrong
         });
-        let _ = self.push(Input::Suspect { is_suspect: self.database.standing().is_suspect() });
+        let _ = self.push(Input::Suspect { is_suspect: self.database.data_status().is_suspect() });
     }
 
     /// Returns the disk through which all files in the data directory must be written.

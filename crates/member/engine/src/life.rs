@@ -81,7 +81,7 @@ impl Life {
         } = opened;
         store::report_stalls_to(|reason| log::error!("cannot apply an entry; retrying", "error" = reason));
         let (stop, stopping) = watch::channel(false);
-        database.load_standing()?;
+        database.load_status()?;
         let (removed, failure) =
             (Arc::new(Notify::new()), Failure::new(host.on_fatal, Some(database.clone())));
         let stats = Stats::new(config.metrics == Metrics::Extensive);

@@ -77,7 +77,7 @@ impl StartEnv for Env<'_> {
 
     fn report(&self, event: StartEvent<'_>) {
         match event {
-            StartEvent::Doubt(finding) => {
+            StartEvent::Warning(finding) => {
                 log::warning!("starting with doubtful data", "reason" = finding.explain(&self.config.name))
             }
             StartEvent::RenamingDatabase { from, to } => log::warning!(

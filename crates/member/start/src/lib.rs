@@ -7,6 +7,7 @@
 //! service, and opens its [`DataDir`].
 #![allow(missing_docs, rustdoc::private_intra_doc_links, reason = "internal crate")]
 
+mod blockers;
 mod discovery;
 mod dns;
 mod emulation;
@@ -15,7 +16,6 @@ mod error;
 pub mod inspect;
 mod join;
 mod moved;
-mod objection;
 mod old_peers;
 mod open;
 mod registry;

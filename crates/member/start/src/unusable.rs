@@ -42,7 +42,7 @@ pub(crate) fn inspect(config: &Settings, finding: Finding) -> Files {
 /// Reads what the files with this `finding` still tell. Changes nothing.
 pub fn read_history(config: &Settings, finding: Finding) -> History {
     let database = super::database(&(Arc::new(OsDisk) as _), config);
-    let log = wal::Wreck::read(&OsDisk, &config.wal_path()).inspect_err(|error| {
+    let log = wal::LogScan::read(&OsDisk, &config.wal_path()).inspect_err(|error| {
         log::error!(
             "cannot read the log; check its permissions, and restart the member",
             "error" = error.to_string()
@@ -52,7 +52,7 @@ pub fn read_history(config: &Settings, finding: Finding) -> History {
     let Ok(log) = log else { return History::default() };
     let mut history = History::of_log(&log);
     history.beginning.origin = database.origin(&config.wal_path());
-    history.beginning.first_request = database.stored_history();
+    history.beginning.first_request = database.stored_first_request();
 
     if finding == Finding::DamagedLog
         && let Ok(Ok(stored)) = super::open_read_only(config).map(|backend| store::Inspection::of(&backend))

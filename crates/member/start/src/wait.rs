@@ -22,7 +22,7 @@ use tokio::time::sleep;
 use upkeep::members_file::{self, Attempts};
 use upkeep::{BackupProbe, reports};
 
-use crate::objection;
+use crate::blockers;
 use crate::rescue::{self, Preview};
 use crate::unusable::{self, Listing};
 use crate::{Error, StartError, join, moved, new_cluster, old_peers, own_member};
@@ -91,7 +91,7 @@ impl Wait<'_> {
     pub(crate) async fn run(&self) -> Result<Outcome, StartError> {
         let config = self.config;
         let files = match self.obstacle {
-            Obstacle::NoLog(_) => objection::files_without_log(config),
+            Obstacle::NoLog(_) => blockers::files_without_log(config),
             Obstacle::Unusable { finding, .. } => unusable::inspect(config, finding),
         };
         let shared = Arc::new(Shared::default());
@@ -118,17 +118,17 @@ impl Wait<'_> {
             let list = read_list(config).await;
             let config = self.adopt(list, &mut listed_max, &shared)?;
             // A backup that hangs must not keep this member from joining a cluster.
-            let update_objection = async {
+            let update_blocker = async {
                 match self.obstacle {
                     Obstacle::NoLog(backup) => {
-                        objection::keep_updated(&config, &shared.situation, backup).await
+                        blockers::keep_updated(&config, &shared.situation, backup).await
                     }
                     Obstacle::Unusable { .. } => pending().await,
                 }
             };
             let outcome = tokio::select! {
                 outcome = rounds.run(&config) => outcome?,
-                never = update_objection => match never {},
+                never = update_blocker => match never {},
                 never = self.standby.answer_peers(self.peer_listeners, peer_handler(shared.clone())) => match never {},
             };
             if let Some(outcome) = outcome {
@@ -177,7 +177,7 @@ impl Wait<'_> {
                 id: initial::cluster_id(&initial),
                 own: own_member(&initial, &config)?.clone(),
             });
-            situation.objection = Some(objection::unchecked());
+            situation.blocker = Some(blockers::unchecked());
 
             *listed_max = initial.len().max(*listed_max);
             if initial.len() < *listed_max {

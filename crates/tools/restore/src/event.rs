@@ -40,7 +40,7 @@ pub enum Event<'a> {
     /// All pages are valid.
     CheckFinished,
     /// The database is that of a data directory, which may lack writes or have wrong ones.
-    Doubt {
+    Warning {
         /// The findings.
         text: &'a str,
     },

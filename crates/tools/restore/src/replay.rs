@@ -45,7 +45,7 @@ pub fn better_source(disk: &dyn Disk, file: &Path, uses_log: bool, index: u64) -
 
 /// Returns the consistent index of a file that may be damaged, or 0.
 fn stored_index(disk: &dyn Disk, path: &Path) -> u64 {
-    let Ok(file) = disk.open(path, disk::Open::read()).map(backend::bolt::wreck::Wreck::new) else {
+    let Ok(file) = disk.open(path, disk::Open::read()).map(backend::bolt::raw::RawFile::new) else {
         return 0;
     };
     let mut index = 0;
@@ -93,10 +93,10 @@ pub fn apply(
     }
 
     let warnings =
-        reading.findings.admit(Purpose::Restore).map_err(|doubt| Error::content(source, doubt.text))?;
+        reading.findings.admit(Purpose::Restore).map_err(|problem| Error::content(source, problem.text))?;
     if !warnings.is_empty() {
-        let text = Vec::from_iter(warnings.into_iter().map(|doubt| doubt.text)).join("; ");
-        observer(Event::Doubt { text: &text });
+        let text = Vec::from_iter(warnings.into_iter().map(|problem| problem.text)).join("; ");
+        observer(Event::Warning { text: &text });
     }
     let Some(dir) = dir.filter(|_| last > applied) else { return Ok(backend) };
     observer(Event::ApplyingLog { dir, entries: (last - applied) as usize });

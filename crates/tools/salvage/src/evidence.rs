@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use backend::Bucket;
-use backend::bolt::wreck::{Root, Wreck};
+use backend::bolt::raw::{RawFile, Root};
 use backend::schema::meta;
 use bytes::Bytes;
 use disk::Open;
@@ -22,7 +22,7 @@ const TREES_MAX: usize = 6;
 /// The state of a file after one commit.
 #[derive(Clone)]
 pub(crate) struct Tree {
-    pub file: Arc<Wreck>,
+    pub file: Arc<RawFile>,
     pub root: Root,
     /// The last applied entry and its term, or 0.
     pub index: u64,
@@ -36,7 +36,7 @@ pub(crate) struct Tree {
 }
 
 impl Tree {
-    pub fn new(file: &Arc<Wreck>, root: Root, is_proven: bool) -> Tree {
+    pub fn new(file: &Arc<RawFile>, root: Root, is_proven: bool) -> Tree {
         let mut tree = Tree {
             file: file.clone(),
             root,
@@ -83,10 +83,10 @@ impl Tree {
 /// All that is left of a member.
 pub struct Evidence {
     pub(crate) input: Input,
-    pub(crate) log: wal::Wreck,
+    pub(crate) log: wal::LogScan,
     pub(crate) findings: Findings,
     /// The database, and the older snapshot.
-    pub(crate) files: Vec<Arc<Wreck>>,
+    pub(crate) files: Vec<Arc<RawFile>>,
     /// The trees of both, the newest first.
     pub(crate) trees: Vec<Tree>,
     /// The tree of the older snapshot, with the index that it claims.
@@ -184,7 +184,7 @@ impl Evidence {
         let source = Source::open(&*self.input.disk, path)?;
         let is_proven = is_backup
             || source.has_hash && source.read(|_| Ok(())).and_then(|hash| source.check(hash)).is_ok();
-        let file = Arc::new(Wreck::new(self.input.disk.open(path, Open::read())?));
+        let file = Arc::new(RawFile::new(self.input.disk.open(path, Open::read())?));
         let mut trees =
             Vec::from_iter(file.stored_roots().into_iter().map(|root| Tree::new(&file, root, is_proven)));
         // A restore counts the entries anew, so trees from before it seem newer. No entry has followed one of term 1.
@@ -343,7 +343,9 @@ impl Evidence {
 
     /// Returns whether the member has found that its database lacks records, or differs from that of others.
     pub(crate) fn is_known_wrong(&self) -> bool {
-        self.findings.calling_for(Purpose::Salvage, Action::Warn).any(|doubt| doubt.finding == Finding::Wrong)
+        self.findings
+            .calling_for(Purpose::Salvage, Action::Warn)
+            .any(|problem| problem.finding == Finding::Wrong)
     }
 
     pub(crate) fn is_reached_by(&self, replayed: &Replayed) -> bool {
@@ -415,13 +417,13 @@ impl Evidence {
             doubts.push("Other members may have later writes. If a quorum of them is intact, run 'etcdctl member replace' instead.".into());
         }
         let is_proven = replayed.is_some_and(|replayed| replayed.is_proven);
-        for doubt in self.findings.calling_for(Purpose::Salvage, Action::Warn) {
-            match doubt.finding {
+        for problem in self.findings.calling_for(Purpose::Salvage, Action::Warn) {
+            match problem.finding {
                 // The sentences above describe that damage.
                 Finding::DamagedLog => {}
                 // A proven result has taken nothing from the database.
                 Finding::Wrong | Finding::Disputed if is_proven => {}
-                _ => doubts.push(format!("The member has found that {}.", doubt.text)),
+                _ => doubts.push(format!("The member has found that {}.", problem.text)),
             }
         }
     }

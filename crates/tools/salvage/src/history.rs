@@ -5,7 +5,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-use backend::bolt::wreck::Integrity;
+use backend::bolt::raw::Integrity;
 use bytes::Bytes;
 use proto::etcdserverpb::request_op::Request;
 use store::Store;

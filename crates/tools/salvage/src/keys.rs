@@ -6,7 +6,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
 use backend::Bucket;
-use backend::bolt::wreck::{Hole, Integrity, Record, Wreck};
+use backend::bolt::raw::{Hole, Integrity, RawFile, Record};
 use bytes::Bytes;
 use kubernetes::Decoded;
 use mvcc::{RecordKey, Revision};
@@ -25,7 +25,7 @@ pub const REVISION_MAX: i64 = 1 << 60;
 /// Where a value is.
 #[derive(Clone)]
 pub enum Place<'a> {
-    Leaf(&'a Wreck, u64),
+    Leaf(&'a RawFile, u64),
     /// The record itself, from an inline bucket or a repair.
     Inline(Vec<u8>),
     /// The index of the entry that puts it.
@@ -223,7 +223,12 @@ impl<'a> Keys<'a> {
     }
 
     /// Returns the revision of the record, or `None` if it is no use.
-    pub fn add(&mut self, file: &'a Wreck, record: &Record<'_>, doubt: Option<Finding>) -> Option<Revision> {
+    pub fn add(
+        &mut self,
+        file: &'a RawFile,
+        record: &Record<'_>,
+        doubt: Option<Finding>,
+    ) -> Option<Revision> {
         let (RecordKey { revision, tombstone }, kv) = decode(record)?;
         let is_better = |known: &Version<'_>| {
             (revision, rank(record.integrity)) > (known.revision, rank(known.integrity))

@@ -4,7 +4,7 @@
 //! replay without its value, and is removed afterwards.
 use std::collections::BTreeMap;
 
-use backend::bolt::wreck::Record;
+use backend::bolt::raw::Record;
 use backend::schema::meta;
 use backend::{Backend, Bucket};
 use bytes::Bytes;

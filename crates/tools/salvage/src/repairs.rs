@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use backend::bolt::wreck::{Hole, Integrity, Record, Visitor, checksum_of};
+use backend::bolt::raw::{Hole, Integrity, Record, Visitor, checksum_of};
 use backend::{Bucket, schema};
 use bytes::Bytes;
 use proto::etcdserverpb::request_op::Request;

@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use backend::bolt::wreck::{Integrity, Record, Wreck};
+use backend::bolt::raw::{Integrity, RawFile, Record};
 use backend::schema::meta;
 use backend::{Backend, Bucket};
 use bytes::Bytes;
@@ -166,7 +166,7 @@ pub fn run(evidence: &Evidence, tree: Option<&Tree>, out: &Path) -> Result<Optio
     finish(&mut backend, version)?;
     copied.lost.remove(&mut backend, revision)?;
     let (file, is_proven) =
-        (Arc::new(Wreck::new(disk.open(out, Open::read())?)), tree.is_none_or(|tree| tree.is_proven));
+        (Arc::new(RawFile::new(disk.open(out, Open::read())?)), tree.is_none_or(|tree| tree.is_proven));
     let result = Tree::new(&file, file.stored_roots().swap_remove(0), false);
     let other = evidence.trees.first().filter(|newest| is_proven && !newest.is_proven);
     Ok(other.is_none_or(|other| has_same_history(other, &backend)).then_some(Replayed {

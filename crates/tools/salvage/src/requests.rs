@@ -46,7 +46,7 @@ pub fn operations(request: InternalRaftRequest) -> Vec<(Request, Condition)> {
 }
 
 /// Returns whether the log has the last puts of a tree, before the entry that the tree claims to have reached.
-pub fn leads_to(log: &wal::Wreck, tree: &Tree) -> bool {
+pub fn leads_to(log: &wal::LogScan, tree: &Tree) -> bool {
     const COMPARED_PUTS: usize = 4;
     let mut last = Vec::new();
     tree.file.walk(&tree.root, backend::Bucket::Key, &mut |record| {
@@ -91,7 +91,7 @@ fn condition(compares: &[pb::Compare], operation: &Request) -> Condition {
 }
 
 /// Returns the readable entries after `index` that are requests.
-pub fn after(log: &wal::Wreck, index: u64) -> impl Iterator<Item = (Entry, InternalRaftRequest)> {
+pub fn after(log: &wal::LogScan, index: u64) -> impl Iterator<Item = (Entry, InternalRaftRequest)> {
     let entries = log.entries_after(index).filter(|entry| !entry.changes_members());
     entries
         .filter_map(|entry| InternalRaftRequest::decode(&entry.data[..]).ok().map(|request| (entry, request)))

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use backend::Bucket;
-use backend::bolt::wreck::Integrity;
+use backend::bolt::raw::Integrity;
 use bytes::Bytes;
 use mvcc::Revision;
 use proto::etcdserverpb::request_op::Request;

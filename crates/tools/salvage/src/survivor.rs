@@ -31,9 +31,9 @@ impl Evidence {
     pub fn check_intact(&self) -> Result<Vec<String>> {
         // A power cut leaves a damaged end too. `apply_tail` refuses a log that provably lacks committed entries.
         match self.findings.admit(Purpose::Recover) {
-            Ok(warnings) => Ok(warnings.into_iter().map(|doubt| doubt.text).collect()),
-            Err(doubt) => {
-                Err(format!("the files of this member are known to be damaged ({}); {DAMAGED}", doubt.text)
+            Ok(warnings) => Ok(warnings.into_iter().map(|problem| problem.text).collect()),
+            Err(problem) => {
+                Err(format!("the files of this member are known to be damaged ({}); {DAMAGED}", problem.text)
                     .into())
             }
         }

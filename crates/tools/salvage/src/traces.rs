@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use backend::Bucket;
-use backend::bolt::wreck::{Integrity, Record};
+use backend::bolt::raw::{Integrity, Record};
 use bytes::Bytes;
 use mvcc::{RecordKey, Revision};
 use proto::etcdserverpb::request_op::Request;
@@ -40,7 +40,7 @@ impl Traces {
         record.revision.main
     }
 
-    pub fn add_deletions(&mut self, log: &wal::Wreck) {
+    pub fn add_deletions(&mut self, log: &wal::LogScan) {
         let mut revoked = BTreeSet::new();
         for (_, request) in requests::after(log, 0) {
             revoked.extend(request.lease_revoke.map(|revoke| revoke.id).filter(|id| *id != 0));

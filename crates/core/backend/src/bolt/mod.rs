@@ -32,6 +32,7 @@ mod node;
 mod outline;
 mod packing;
 mod page;
+pub mod raw;
 mod reseal;
 mod residency;
 mod scan;
@@ -39,7 +40,6 @@ mod seek;
 mod snapshot;
 mod source;
 mod tx;
-pub mod wreck;
 
 pub use checksum::Stored;
 pub use cursor::Range;

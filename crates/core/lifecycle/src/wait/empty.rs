@@ -2,7 +2,7 @@
 
 use membership::{Answer, Bootstrap, List, Listed, Report, State, rescue};
 
-use super::{Action, Files, NewCluster, Objection, Restorable, Situation, Waiter, unusable};
+use super::{Action, Blocker, Files, NewCluster, Restorable, Situation, Waiter, unusable};
 
 /// The name of a member, and its report or why there is none.
 type Statement<'a> = (&'a str, Result<&'a Report, String>);
@@ -15,7 +15,7 @@ impl Waiter {
         let Action::Wait(reason) = action else { return action };
 
         let Some(list) = situation.own_list() else {
-            let is_lasting = matches!(situation.objection, Some(Objection::Lasting(_)));
+            let is_lasting = matches!(situation.blocker, Some(Blocker::Lasting(_)));
             let is_hopeless = is_lasting && statements.is_empty() && situation.list.is_none();
             return if is_hopeless { Action::Exit(reason) } else { Action::Wait(reason) };
         };
@@ -161,8 +161,8 @@ fn join(new: &NewCluster, statements: &[Statement<'_>]) -> Option<Action> {
 
 /// Bootstraps the cluster if this member and all others are ready for the same one.
 fn bootstrap(situation: &Situation, new: &NewCluster, statements: &[Statement<'_>]) -> Action {
-    if let Some(Bootstrap::Objects(objection)) = situation.report(None).bootstrap {
-        // The advice in the objection must not replace a better copy.
+    if let Some(Bootstrap::Objects(blocker)) = situation.report(None).bootstrap {
+        // The advice in the blocker must not replace a better copy.
         let caution = statements.iter().find_map(|(other, report)| match report {
             Err(_) => Some(format!(
                 "{other} does not answer. If it still has data, that may be the best copy: start it, and run 'etcdctl \
@@ -173,7 +173,7 @@ fn bootstrap(situation: &Situation, new: &NewCluster, statements: &[Statement<'_
             }
             Ok(_) => None,
         });
-        return Action::Wait(caution.unwrap_or_default() + &objection);
+        return Action::Wait(caution.unwrap_or_default() + &blocker);
     }
 
     for (other, report) in statements {

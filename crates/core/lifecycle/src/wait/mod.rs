@@ -26,7 +26,7 @@ use membership::rescue::{self, Approval};
 use membership::{List, Listed};
 use store::Member;
 
-pub use self::situation::{Files, NewCluster, Objection, Restorable, Situation};
+pub use self::situation::{Blocker, Files, NewCluster, Restorable, Situation};
 
 /// The most callers that are asked in return in one round, or remembered.
 pub const CALLERS_MAX: usize = 16;

@@ -42,17 +42,17 @@ pub struct NewCluster {
 
 /// A member's own reason against a new cluster.
 #[derive(Clone, Debug)]
-pub enum Objection {
+pub enum Blocker {
     /// It can end without a change of this member's settings or files.
     Temporary(String),
     /// Only the operator or a running cluster can end it.
     Lasting(String),
 }
 
-impl Objection {
+impl Blocker {
     pub(super) fn text(&self) -> &str {
         match self {
-            Objection::Temporary(text) | Objection::Lasting(text) => text,
+            Blocker::Temporary(text) | Blocker::Lasting(text) => text,
         }
     }
 }
@@ -86,7 +86,7 @@ pub struct Situation {
     /// Known if the member has no log, and its list or `--initial-cluster` has it.
     pub new_cluster: Option<NewCluster>,
     /// What speaks against that cluster.
-    pub objection: Option<Objection>,
+    pub blocker: Option<Blocker>,
     /// Its backup, if that is known to have a history.
     pub backup: Option<Restorable>,
     /// What a new database and log would lack beside the old files.
@@ -127,12 +127,12 @@ impl Situation {
             Files::Incomplete => State::Incomplete,
             Files::Unusable(finding, _) => State::Unusable { reason: finding.summary().into(), replace },
         };
-        let bootstrap = match (&self.files, &self.new_cluster, &self.objection) {
+        let bootstrap = match (&self.files, &self.new_cluster, &self.blocker) {
             (Files::Unusable(finding, _), _, _) => {
                 Bootstrap::Objects(format!("{}; see its log", finding.summary()))
             }
             (_, None, _) => Bootstrap::Objects(self.explain_list()),
-            (_, Some(_), Some(objection)) => Bootstrap::Objects(objection.text().into()),
+            (_, Some(_), Some(blocker)) => Bootstrap::Objects(blocker.text().into()),
             (Files::Incomplete, Some(_), None) => Bootstrap::Objects("it has a database, but no log".into()),
             (Files::Empty, Some(new), None) => Bootstrap::Ready(new.id),
         };

@@ -133,7 +133,7 @@ fn cluster_is_bootstrapped_only_if_nobody_knows_of_another() {
         State::Runs(Running { cluster: 8, members: vec![Member::default()], ..Running::default() }),
         None,
     );
-    for (objection, answers, expected) in [
+    for (blocker, answers, expected) in [
         (None, [empty(7), empty(7)], Does(Action::Bootstrap)),
         (Some("backup"), [empty(7), empty(7)], Waits("backup")),
         (Some("backup"), [empty(7), silent()], Waits("may be the best copy")),
@@ -147,15 +147,15 @@ fn cluster_is_bootstrapped_only_if_nobody_knows_of_another() {
         (None, [runs(1, false, true), runs(1, true, true)], Waits("member replace")),
         (Some("backup"), [runs(1, true, true), runs(5, false, true)], join(5)),
     ] {
-        let objection = objection.map(|text| Objection::Lasting(text.into()));
-        expect(&Situation { objection, ..situation(Files::Empty, &answers) }, expected);
+        let blocker = blocker.map(|text| Blocker::Lasting(text.into()));
+        expect(&Situation { blocker, ..situation(Files::Empty, &answers) }, expected);
     }
 }
 
 #[test]
 fn unusable_member_prevents_a_bootstrap_a_restore_and_the_salvage_of_another() {
     let with_backup = |answers: &[Answer]| Situation {
-        objection: Some(Objection::Lasting("backup".into())),
+        blocker: Some(Blocker::Lasting("backup".into())),
         backup: Some(Restorable { url: "file:///b".into(), timeline: 1 }),
         ..situation(Files::Empty, answers)
     };

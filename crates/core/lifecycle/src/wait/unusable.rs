@@ -110,7 +110,7 @@ impl Waiter {
             _ if is_contradicted && self.has_seen_conflict => {
                 situation.own_list().is_some_and(|list| situation.has_only_copy(list))
             }
-            // Only a leader wins a quarrel, and the next one may judge otherwise.
+            // Only a leader wins a conflict, and the next one may judge otherwise.
             _ if is_contradicted => has_cluster_changed,
             Finding::DamagedDatabase if !situation.repairs || self.has_seen_conflict => false,
             // A leader that can replace this member has done so before the repair is overdue.

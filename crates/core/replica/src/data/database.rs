@@ -9,15 +9,15 @@ use disk::Disk;
 use raft::Index;
 
 use crate::Mutation;
-use crate::data::standing::SharedStanding;
+use crate::data::status::SharedStatus;
 use crate::mutation::InjectedMutation;
 
-/// See [`Database::rival_urls`].
-const RIVAL_FILE: &str = "rival-urls";
+/// See [`Database::other_cluster_urls`].
+const OTHER_CLUSTER_FILE: &str = "rival-urls";
 /// Permissions of the directory.
 const DIR_PERMISSIONS: u32 = 0o700;
 
-/// Location, options and [`crate::Standing`] of the database. Clones share the standing.
+/// Location, options and [`crate::DataStatus`] of the database. Clones share the data status.
 #[derive(Clone)]
 pub struct Database {
     pub(crate) disk: Arc<dyn Disk>,
@@ -25,7 +25,7 @@ pub struct Database {
     pub(crate) dir: PathBuf,
     pub(crate) options: backend::Options,
     member_name: Arc<str>,
-    pub(crate) standing: Arc<SharedStanding>,
+    pub(crate) data_status: Arc<SharedStatus>,
     pub(crate) mutation: InjectedMutation,
 }
 
@@ -37,7 +37,7 @@ impl Database {
             dir,
             options,
             member_name: "NAME".into(),
-            standing: Arc::default(),
+            data_status: Arc::default(),
             mutation: InjectedMutation::default(),
         }
     }
@@ -65,15 +65,15 @@ impl Database {
 
     /// Returns the peer URLs of the cluster to which this member has last yielded. They forbid nothing, and only let the
     /// next start ask before it serves.
-    pub fn rival_urls(&self) -> io::Result<Vec<String>> {
-        let file = self.disk.open(&self.dir.with_file_name(RIVAL_FILE), disk::Open::read())?;
+    pub fn other_cluster_urls(&self) -> io::Result<Vec<String>> {
+        let file = self.disk.open(&self.dir.with_file_name(OTHER_CLUSTER_FILE), disk::Open::read())?;
         let bytes = disk::read_what_is_left(&*file, 0, file.len()?.min(1 << 16) as usize);
         Ok(String::from_utf8_lossy(&bytes).lines().map(String::from).collect())
     }
 
-    /// Sets the [`Database::rival_urls`].
-    pub fn set_rival_urls(&self, urls: &[String]) -> io::Result<()> {
-        let path = self.dir.with_file_name(RIVAL_FILE);
+    /// Sets the [`Database::other_cluster_urls`].
+    pub fn set_other_cluster_urls(&self, urls: &[String]) -> io::Result<()> {
+        let path = self.dir.with_file_name(OTHER_CLUSTER_FILE);
         if urls.is_empty() {
             return self.disk.remove(&path);
         }
@@ -90,7 +90,7 @@ impl Database {
 
     /// Opens or creates the file. If it is known to be damaged, all its pages are checked.
     pub fn open(&self) -> Result<Backend, backend::Error> {
-        if self.standing().lacks_records {
+        if self.data_status().lacks_records {
             // The member starts again within its process. The change holds even if it cannot be saved.
             let _ = self.mark_damaged();
         }

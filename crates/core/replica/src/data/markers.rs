@@ -1,4 +1,4 @@
-//! The empty files that preserve a [`Standing`]. An empty file appears atomically, and needs no free block. Go etcd
+//! The empty files that preserve a [`DataStatus`]. An empty file appears atomically, and needs no free block. Go etcd
 //! ignores these files.
 
 use std::collections::BTreeSet;
@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use disk::Open;
 use raft::{Index, Loss, MemberId, Term};
 
-use crate::{Condition, Database, Origin, Past, Standing};
+use crate::{Condition, DataStatus, Database, LogStatus, Origin};
 
 /// The only marker beside the database. The others are in the directory above.
 pub(super) const DAMAGED: &str = "db.needs-repair";
@@ -22,7 +22,7 @@ const HISTORY: &str = "data.history.";
 const GENERATION: &str = "data.generation.";
 const DISPUTE: &str = "data.disputed.";
 const LOSS: &str = "data.lost-entries.";
-/// Version 0.1.1 also stores quarrels under this prefix. They are dropped.
+/// Version 0.1.1 also stores conflicts under this prefix. They are dropped.
 const BANNED: &str = "data.banned.";
 /// The loss of entries as version 0.1.1 stores it, without the leader.
 const UNNAMED_LOSS: &str = "data.banned.lost-entries";
@@ -36,13 +36,13 @@ pub(super) fn numbers<const N: usize>(names: &[String], prefix: &str) -> impl It
 }
 
 impl Database {
-    /// Reads [`Standing::history`]. Writes nothing.
-    pub fn stored_history(&self) -> Option<u64> {
-        self.read_markers().ok()?.0.history
+    /// Reads [`DataStatus::first_request`]. Writes nothing.
+    pub fn stored_first_request(&self) -> Option<u64> {
+        self.read_markers().ok()?.0.first_request
     }
 
-    /// Returns the stored standing, and the files that store it.
-    pub(super) fn read_markers(&self) -> io::Result<(Standing, BTreeSet<PathBuf>)> {
+    /// Returns the stored data status, and the files that store it.
+    pub(super) fn read_markers(&self) -> io::Result<(DataStatus, BTreeSet<PathBuf>)> {
         let names = self.disk.list(disk::parent(&self.dir))?;
         let has = |wanted: &str| names.iter().any(|name| name == wanted);
         let highest = |prefix| numbers(&names, prefix).map(|[number]| number).max();
@@ -58,12 +58,12 @@ impl Database {
             index: Index(index),
         });
         let loss = loss.or(has(UNNAMED_LOSS).then(Loss::default));
-        let standing = Standing {
+        let data_status = DataStatus {
             condition: Condition::of(self.is_marked(), has(UNREADABLE)),
-            past: Past { origin, loss, has_false_members: has(FALSE_MEMBERS) },
+            log_status: LogStatus { origin, loss, has_false_members: has(FALSE_MEMBERS) },
             opponents: numbers(&names, DISPUTE).map(|[id, generation]| (id, generation)).collect(),
             is_copy: has(COPY),
-            history: highest(HISTORY),
+            first_request: highest(HISTORY),
             generation: highest(GENERATION).unwrap_or(0),
             is_outvoted: false,
             lacks_records: false,
@@ -76,15 +76,15 @@ impl Database {
         };
         let mut files =
             BTreeSet::from_iter(names.iter().filter(is_marker).map(|name| self.dir.with_file_name(name)));
-        files.extend(standing.is_damaged().then(|| self.dir.join(DAMAGED)));
-        Ok((standing, files))
+        files.extend(data_status.is_damaged().then(|| self.dir.join(DAMAGED)));
+        Ok((data_status, files))
     }
 
     /// Replaces the files `old`. Creates files before it removes others, so that a crash leaves the member no less suspect.
-    pub(super) fn write_markers(&self, old: &BTreeSet<PathBuf>, standing: &Standing) -> io::Result<()> {
+    pub(super) fn write_markers(&self, old: &BTreeSet<PathBuf>, data_status: &DataStatus) -> io::Result<()> {
         let mut new =
-            BTreeSet::from_iter(names_of(standing).iter().map(|name| self.dir.with_file_name(name)));
-        new.extend(standing.is_damaged().then(|| self.dir.join(DAMAGED)));
+            BTreeSet::from_iter(names_of(data_status).iter().map(|name| self.dir.with_file_name(name)));
+        new.extend(data_status.is_damaged().then(|| self.dir.join(DAMAGED)));
         for path in new.difference(old) {
             self.disk.open(path, Open::create(0o600))?;
             self.disk.sync_dir(disk::parent(path))?;
@@ -98,21 +98,23 @@ impl Database {
     }
 }
 
-fn names_of(standing: &Standing) -> Vec<String> {
-    let Past { origin, loss, has_false_members } = standing.past;
+fn names_of(data_status: &DataStatus) -> Vec<String> {
+    let LogStatus { origin, loss, has_false_members } = data_status.log_status;
     let plain = [
-        (COPY, standing.is_copy),
+        (COPY, data_status.is_copy),
         // The next start builds its index without the missing records, so its answers would be wrong.
-        (UNREADABLE, standing.condition == Condition::Unreadable && !standing.lacks_records),
+        (UNREADABLE, data_status.condition == Condition::Unreadable && !data_status.lacks_records),
         (FOUNDER, origin == Origin::Founder),
         (BEGAN_EMPTY, origin != Origin::Other),
         (FALSE_MEMBERS, has_false_members),
     ];
     let mut names =
         Vec::from_iter(plain.iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name.to_string()));
-    names.extend(standing.opponents.iter().map(|(id, generation)| format!("{DISPUTE}{id:x}.{generation:x}")));
-    names.extend((standing.generation > 0).then(|| format!("{GENERATION}{:x}", standing.generation)));
-    names.extend(standing.history.map(|history| format!("{HISTORY}{history:x}")));
+    names.extend(
+        data_status.opponents.iter().map(|(id, generation)| format!("{DISPUTE}{id:x}.{generation:x}")),
+    );
+    names.extend((data_status.generation > 0).then(|| format!("{GENERATION}{:x}", data_status.generation)));
+    names.extend(data_status.first_request.map(|first_request| format!("{HISTORY}{first_request:x}")));
     names.extend(loss.map(|loss| format!("{LOSS}{:x}.{:x}.{:x}", loss.term.0, loss.leader.0, loss.index.0)));
     names
 }
@@ -137,11 +139,11 @@ mod tests {
 
         running.mark_incomplete().unwrap();
         running.mark_unreadable().unwrap();
-        assert_eq!(running.load_standing().unwrap().findings(), [Finding::Unreadable]);
-        assert_eq!(database().load_standing().unwrap().findings(), [Finding::Wrong]);
+        assert_eq!(running.load_status().unwrap().findings(), [Finding::Unreadable]);
+        assert_eq!(database().load_status().unwrap().findings(), [Finding::Wrong]);
 
-        let before = running.standing();
-        running.record_standing(&before, Standing { condition: Condition::Sound, ..before.clone() }).unwrap();
+        let before = running.data_status();
+        running.record_status(&before, DataStatus { condition: Condition::Sound, ..before.clone() }).unwrap();
         running.mark_unreadable().unwrap();
         assert_eq!(database().stored_findings().unwrap(), [Finding::Unreadable]);
     }
@@ -159,7 +161,7 @@ mod tests {
             database().create_dir().unwrap();
             disk.open(format!("/member/{BANNED}{name}").as_ref(), Open::create(0o600)).unwrap();
             for _ in 0..2 {
-                assert_eq!(database().load_standing().unwrap().findings(), expected, "{name}");
+                assert_eq!(database().load_status().unwrap().findings(), expected, "{name}");
             }
         }
     }

@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use disk::Disk;
 use store::Inspection;
-use wal::Wreck;
+use wal::LogScan;
 
 use crate::{Action, DataDir, Database, Finding, Purpose};
 
 /// A finding about one directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Doubt {
+pub struct Problem {
     /// Its row in the table.
     pub finding: Finding,
     /// What exactly was found.
@@ -21,29 +21,29 @@ pub struct Doubt {
 
 /// The findings about one directory.
 #[derive(Clone, Debug, Default)]
-pub struct Findings(Vec<Doubt>);
+pub struct Findings(Vec<Problem>);
 
 impl Findings {
     /// Returns what the member has found out in earlier runs.
     pub fn stored(database: &Database) -> io::Result<Findings> {
-        let doubt = |finding: Finding| Doubt { finding, text: finding.to_string() };
-        Ok(Findings(database.stored_findings()?.into_iter().map(doubt).collect()))
+        let problem = |finding: Finding| Problem { finding, text: finding.to_string() };
+        Ok(Findings(database.stored_findings()?.into_iter().map(problem).collect()))
     }
 
     /// Adds a finding.
     pub fn add(&mut self, finding: Finding, text: impl Into<String>) {
-        self.0.push(Doubt { finding, text: text.into() });
+        self.0.push(Problem { finding, text: text.into() });
     }
 
     /// Returns the findings that call for `action`.
-    pub fn calling_for(&self, purpose: Purpose, action: Action) -> impl Iterator<Item = &Doubt> {
-        self.0.iter().filter(move |doubt| doubt.finding.action(purpose) == action)
+    pub fn calling_for(&self, purpose: Purpose, action: Action) -> impl Iterator<Item = &Problem> {
+        self.0.iter().filter(move |problem| problem.finding.action(purpose) == action)
     }
 
     /// Returns the warnings for a purpose, or the first finding that forbids it.
-    pub fn admit(&self, purpose: Purpose) -> Result<Vec<Doubt>, Doubt> {
+    pub fn admit(&self, purpose: Purpose) -> Result<Vec<Problem>, Problem> {
         match self.calling_for(purpose, Action::Stop).next() {
-            Some(doubt) => Err(doubt.clone()),
+            Some(problem) => Err(problem.clone()),
             None => Ok(self.calling_for(purpose, Action::Warn).cloned().collect()),
         }
     }
@@ -54,7 +54,7 @@ impl Findings {
 #[derive(Default)]
 pub struct Reading {
     /// All that is left of the log.
-    pub log: Wreck,
+    pub log: LogScan,
     /// The stored findings, and the damage of the log.
     pub findings: Findings,
 }
@@ -62,7 +62,7 @@ pub struct Reading {
 impl Reading {
     /// Reads the log in `wal_dir`, and the markers if `db` is the database in a data directory. Changes nothing.
     pub fn of(disk: Arc<dyn Disk>, db: &Path, wal_dir: Option<&Path>) -> io::Result<Reading> {
-        let log = wal_dir.map(|dir| Wreck::read(&*disk, dir)).transpose().map_err(io::Error::other)?;
+        let log = wal_dir.map(|dir| LogScan::read(&*disk, dir)).transpose().map_err(io::Error::other)?;
         let log = log.unwrap_or_default();
 
         let mut findings = Findings::default();

@@ -24,7 +24,7 @@ use self::log::{Log, LogFiles};
 pub use self::repair::{CheckedCopy, Repair};
 use crate::files::EncodedSnapshot;
 use crate::mutation::InjectedMutation;
-use crate::{Classify, Database, Finding, Findings, Mutation, Origin, Past, Purpose, Standing};
+use crate::{Classify, DataStatus, Database, Finding, Findings, LogStatus, Mutation, Origin, Purpose};
 
 /// The ids of a member and of its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,7 +68,7 @@ pub trait StartEnv {
 #[allow(missing_docs, reason = "the fields are described with their variants")]
 pub enum StartEvent<'a> {
     /// The member starts despite this finding.
-    Doubt(Finding),
+    Warning(Finding),
     /// A joining member renames the database of an earlier member.
     RenamingDatabase { from: &'a Path, to: &'a Path },
     /// The database is at index `applied`. It is replaced by the one that was received with the newer `snapshot`.
@@ -267,8 +267,9 @@ impl DataDir {
             (Index(0), _) => Origin::Cofounder,
             _ => Origin::Other,
         };
-        let standing = Standing { past: Past { origin, ..Past::default() }, ..Standing::default() };
-        let (store, mut log) = self.create_files(env, backend, ids, standing)?;
+        let data_status =
+            DataStatus { log_status: LogStatus { origin, ..LogStatus::default() }, ..DataStatus::default() };
+        let (store, mut log) = self.create_files(env, backend, ids, data_status)?;
         log.seed(members)?;
         Ok(log.into_started(ids, store))
     }
@@ -310,7 +311,7 @@ impl DataDir {
             self.rename_database(env)?;
             backend = env.open_backend(&self.database)?;
         }
-        let (store, log) = self.create_files(env, backend, ids, Standing::default())?;
+        let (store, log) = self.create_files(env, backend, ids, DataStatus::default())?;
         Ok(log.into_started(ids, store))
     }
 
@@ -329,7 +330,7 @@ impl DataDir {
     pub fn begin_restart(&self, env: &impl StartEnv, options: RestartOptions<'_>) -> Result<Judged> {
         let purpose = if options.force_new_cluster { Purpose::Force } else { Purpose::Serve };
         for finding in self.admit(purpose)? {
-            env.report(StartEvent::Doubt(finding));
+            env.report(StartEvent::Warning(finding));
         }
         self.resume_repair(env)
             .and_then(|()| self.judge(env, options))
@@ -379,8 +380,10 @@ impl DataDir {
         self.check_fence()?;
         let findings = Findings::stored(&self.database).map_err(|error| self.database.disk_error(error))?;
         match findings.admit(purpose) {
-            Ok(warnings) => Ok(warnings.into_iter().map(|doubt| doubt.finding).collect()),
-            Err(doubt) => Err(DataDirError::FalseMembers(doubt.finding.explain(self.database.member_name()))),
+            Ok(warnings) => Ok(warnings.into_iter().map(|problem| problem.finding).collect()),
+            Err(problem) => {
+                Err(DataDirError::FalseMembers(problem.finding.explain(self.database.member_name())))
+            }
         }
     }
 
@@ -458,7 +461,7 @@ impl DataDir {
             let forced = force::plan(self, &log, &store, ids.member)?;
             force::write(env, &mut log, forced)?;
             // The operator has chosen this database.
-            self.reset_standing(Standing::default())?;
+            self.reset_status(DataStatus::default())?;
         }
         Ok(log.into_started(ids, store))
     }
@@ -470,7 +473,7 @@ impl DataDir {
         let is_regained = |loss: &mut raft::Loss| !loss.leader.is_none() && loss.term < term;
         if self.database.stored_findings().is_ok_and(|findings| findings.contains(&Finding::LostEntries)) {
             self.database
-                .update_past(|past| _ = past.loss.take_if(is_regained))
+                .update_log_status(|log_status| _ = log_status.loss.take_if(is_regained))
                 .map_err(|error| self.database.disk_error(error))?;
         }
         Ok(())
@@ -492,7 +495,7 @@ impl DataDir {
         env: &impl StartEnv,
         backend: Backend,
         ids: Ids,
-        standing: Standing,
+        data_status: DataStatus,
     ) -> Result<(Store, Log)> {
         // Until the database is locked, another process may still be writing temporary files.
         wal::snap::remove_leftovers(self.database.disk.as_ref(), &self.database.dir)?;
@@ -500,12 +503,12 @@ impl DataDir {
         store.emulate_from(0);
         store.commit()?;
         env.defragment_if_due(store.backend_mut())?;
-        self.reset_standing(standing)?;
+        self.reset_status(data_status)?;
         Ok((store, self.log.create(ids)?))
     }
 
-    fn reset_standing(&self, new: Standing) -> Result<()> {
-        let forgotten = self.database.update_standing(|standing| *standing = new);
+    fn reset_status(&self, new: DataStatus) -> Result<()> {
+        let forgotten = self.database.update_status(|data_status| *data_status = new);
         forgotten.map_err(|error| self.database.disk_error(error))
     }
 
@@ -574,7 +577,7 @@ mod tests {
             let error = data_dir(&disk).first_start(&Env, start).err().unwrap();
             assert!(error.to_string().contains("start the member again"), "{error}");
         }
-        assert_eq!(data_dir(&disk).database.load_standing().unwrap(), Standing::default());
+        assert_eq!(data_dir(&disk).database.load_status().unwrap(), DataStatus::default());
     }
 
     #[test]

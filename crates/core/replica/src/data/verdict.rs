@@ -1,6 +1,6 @@
 //! The table from findings about a data directory to actions.
 //!
-//! A refusal lasts as long as its cause. Facts about a member's own files are stored with them. A quarrel with other
+//! A refusal lasts as long as its cause. Facts about a member's own files are stored with them. A conflict with other
 //! members is judged anew in each run, and only a cluster that has a leader can win it.
 
 use store::{Member, Members};
@@ -43,7 +43,7 @@ pub enum Finding {
     #[error("the cluster has removed this member")]
     Removed,
 
-    // Quarrels with a cluster that has a leader.
+    // Conflicts with a cluster that has a leader.
     #[error("this member has lost log entries that it had acknowledged, and the leader still counts on them")]
     LeaderExpectsEntries,
     #[error("this member was restored, but the old cluster with the same ids still runs")]
@@ -62,7 +62,7 @@ pub enum Finding {
     )]
     Conflict,
 
-    // A quarrel that needs no leader, because nobody has to yield.
+    // A conflict that needs no leader, because nobody has to yield.
     #[error(
         "two clusters were created or restored with the same names and token, and their members refuse each other"
     )]
@@ -96,7 +96,7 @@ pub enum Action {
 }
 
 /// A cluster that has a leader, as a member that has called this one describes it.
-pub struct Rival {
+pub struct OtherCluster {
     /// Whether it has the cluster id of this member.
     pub has_same_id: bool,
     /// Whether it has a leader now.
@@ -105,7 +105,7 @@ pub struct Rival {
     pub members: Vec<Member>,
 }
 
-impl Rival {
+impl OtherCluster {
     /// Returns whether it lists the member, by its id or by a peer URL.
     pub fn lists(&self, id: u64, urls: &[String]) -> bool {
         self.members.iter().any(|member| {
@@ -140,7 +140,7 @@ impl Finding {
             Finding::FalseMembers    => [Stop, Warn, Stop,  Stop,  Stop, Warn,   Warn,   Warn],
             // These end a start or a run, and are not stored.
             Finding::Refused | Finding::Unmounted | Finding::Moved | Finding::Removed => return Stop,
-            // Only a running member has quarrels. In these, the cluster that has a leader wins.
+            // Only a running member has conflicts. In these, the cluster that has a leader wins.
             Finding::LeaderExpectsEntries
             | Finding::OldClusterRuns
             | Finding::OtherHistory
@@ -169,26 +169,26 @@ impl Finding {
         matches!(self, Conflict | Disputed | FalseMembers | OldClusterRuns | OtherHistory)
     }
 
-    /// Judges a member whom the cluster of `caller` [lists](Rival::lists). `own` must be read linearizably after `rival`.
-    pub fn of_rival(
-        rival: &Rival,
+    /// Judges a member whom the cluster of `caller` [lists](OtherCluster::lists). `own` must be read linearizably after `other`.
+    pub fn of_other_cluster(
+        other: &OtherCluster,
         caller: u64,
         own: &Members,
         origin: Origin,
         has_data: bool,
     ) -> Option<Finding> {
-        let is_stranger =
-            !own.list.contains_key(&caller) && rival.members.iter().any(|member| member.id == caller);
-        if rival.has_same_id && !is_stranger {
+        let is_unknown =
+            !own.list.contains_key(&caller) && other.members.iter().any(|member| member.id == caller);
+        if other.has_same_id && !is_unknown {
             return None;
         }
         let is_alone = origin == Origin::Founder && own.voters().count() == 1 && own.removed.is_empty();
-        if !rival.has_leader {
+        if !other.has_leader {
             // It may be a forgotten member, or lack a quorum because this one has lost its data.
-            return (is_alone && rival.has_same_id).then_some(Finding::Conflict);
+            return (is_alone && other.has_same_id).then_some(Finding::Conflict);
         }
         // A cluster with another id may only remember an address that has a new owner.
-        let yields = is_alone && (rival.has_same_id || !has_data);
+        let yields = is_alone && (other.has_same_id || !has_data);
         Some(if yields { Finding::SecondCluster } else { Finding::Conflict })
     }
 

@@ -12,7 +12,7 @@ use raft::Index;
 use store::{Digest, PinnedState};
 
 use crate::mutation::InjectedMutation;
-use crate::{Condition, Mutation, Standing};
+use crate::{Condition, DataStatus, Mutation};
 
 /// Asks the [`crate::Applier`] for its state after one entry.
 pub struct PinRequest {
@@ -57,8 +57,8 @@ impl Rendezvous {
 
 /// The members that respond, and what they say about themselves and the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Roll {
-    pub(crate) standings: BTreeMap<u64, Standing>,
+pub struct Roster {
+    pub(crate) statuses: BTreeMap<u64, DataStatus>,
     removed: BTreeSet<u64>,
     /// Members that have replaced their database between two answers. Their digest may be that of either.
     replaced: BTreeSet<u64>,
@@ -68,22 +68,22 @@ pub struct Roll {
     voters: Vec<u64>,
 }
 
-impl Roll {
-    /// Adds a member with its list of members. If it was added before, it keeps the doubts of both standings.
+impl Roster {
+    /// Adds a member with its list of members. If it was added before, it keeps the doubts of both statuses.
     pub fn add<'a>(
         &mut self,
         id: u64,
-        mut standing: Standing,
+        mut data_status: DataStatus,
         list: impl IntoIterator<Item = &'a store::Member>,
     ) {
-        if let Some(before) = self.standings.get(&id) {
-            self.replaced.extend((standing.generation != before.generation).then_some(id));
-            standing.is_copy |= before.is_copy;
-            if before.is_damaged() && !standing.is_damaged() {
-                standing.condition = before.condition;
+        if let Some(before) = self.statuses.get(&id) {
+            self.replaced.extend((data_status.generation != before.generation).then_some(id));
+            data_status.is_copy |= before.is_copy;
+            if before.is_damaged() && !data_status.is_damaged() {
+                data_status.condition = before.condition;
             }
         }
-        self.standings.insert(id, standing);
+        self.statuses.insert(id, data_status);
         let list = list
             .into_iter()
             .filter(|member| !self.removed.contains(&member.id))
@@ -108,7 +108,7 @@ impl Roll {
 
     /// Returns whether `member` needs the digests of the others even if it lags too far to add its own.
     pub fn needs_digests(&self, member: u64) -> bool {
-        self.standings.get(&member).is_some_and(Standing::is_disputed)
+        self.statuses.get(&member).is_some_and(DataStatus::is_disputed)
     }
 
     /// Returns the size of a quorum.
@@ -121,10 +121,10 @@ impl Roll {
         self.has_quorum(|id, _| id != member)
     }
 
-    /// Returns the opponents in a standing, except those that have replaced the disputed database since.
-    fn opponents_of(&self, standing: &Standing) -> impl Iterator<Item = u64> {
-        let is_kept = |id, generation| self.standings.get(id).is_none_or(|now| now.generation <= generation);
-        standing
+    /// Returns the opponents in a data status, except those that have replaced the disputed database since.
+    fn opponents_of(&self, data_status: &DataStatus) -> impl Iterator<Item = u64> {
+        let is_kept = |id, generation| self.statuses.get(id).is_none_or(|now| now.generation <= generation);
+        data_status
             .opponents
             .iter()
             .filter(move |(id, generation)| is_kept(*id, **generation))
@@ -133,22 +133,22 @@ impl Roll {
 
     /// Returns the newest known generation of the database of `member`.
     fn generation_of(&self, member: u64) -> u64 {
-        let recorded = self.standings.values().filter_map(|other| other.opponents.get(&member).copied());
-        recorded.chain(self.standings.get(&member).map(|own| own.generation)).max().unwrap_or(0)
+        let recorded = self.statuses.values().filter_map(|other| other.opponents.get(&member).copied());
+        recorded.chain(self.statuses.get(&member).map(|own| own.generation)).max().unwrap_or(0)
     }
 
     /// Returns the members that dispute the data of `member`, if they are a quorum. They send it no snapshot, so it may
     /// lag too far to find the difference itself.
     fn accusers(&self, member: u64) -> BTreeSet<u64> {
         let accuses =
-            |other: &Standing| other.is_disputed() && self.opponents_of(other).any(|id| id == member);
+            |other: &DataStatus| other.is_disputed() && self.opponents_of(other).any(|id| id == member);
         let are_quorum = self.has_quorum(|_, other| accuses(other));
-        self.standings.iter().filter(|(_, other)| are_quorum && accuses(other)).map(|(id, _)| *id).collect()
+        self.statuses.iter().filter(|(_, other)| are_quorum && accuses(other)).map(|(id, _)| *id).collect()
     }
 
-    fn has_quorum(&self, counts: impl Fn(u64, &Standing) -> bool) -> bool {
-        let voters = self.standings.iter().filter(|(id, _)| self.voters.contains(id));
-        voters.filter(|(id, standing)| counts(**id, standing)).count() >= self.quorum()
+    fn has_quorum(&self, counts: impl Fn(u64, &DataStatus) -> bool) -> bool {
+        let voters = self.statuses.iter().filter(|(id, _)| self.voters.contains(id));
+        voters.filter(|(id, data_status)| counts(**id, data_status)).count() >= self.quorum()
     }
 }
 
@@ -179,7 +179,7 @@ pub enum Verdict {
 /// The digests of the members at one index. Without digests, it still ends disputes with members that have left.
 pub struct Comparison {
     index: Index,
-    roll: Roll,
+    roster: Roster,
     digests: BTreeMap<u64, Result<Digest, String>>,
     /// The member that has found its file readable, with nobody to compare it with.
     readable: Option<u64>,
@@ -187,11 +187,11 @@ pub struct Comparison {
 }
 
 impl Comparison {
-    /// Starts a comparison. `roll` has the standings from before and after the members have pinned their state.
-    pub fn new(index: Index, roll: Roll) -> Comparison {
+    /// Starts a comparison. `roster` has the statuses from before and after the members have pinned their state.
+    pub fn new(index: Index, roster: Roster) -> Comparison {
         Comparison {
             index,
-            roll,
+            roster,
             digests: BTreeMap::new(),
             readable: None,
             mutation: InjectedMutation::default(),
@@ -209,15 +209,15 @@ impl Comparison {
     }
 
     /// Returns the members that take part.
-    pub fn roll(&self) -> &Roll {
-        &self.roll
+    pub fn roster(&self) -> &Roster {
+        &self.roster
     }
 
     /// Returns the result of a member that has read its data without others. That is all there is for the only voter. For
     /// another member, it shows whether the file is readable, and settles no dispute.
-    pub fn alone(roll: Roll, member: u64, digest: Result<Digest, String>) -> Comparison {
-        let mut comparison = Comparison::new(Index(digest.as_ref().map_or(0, |digest| digest.index)), roll);
-        match digest.is_err() || comparison.roll.is_only_voter(member) {
+    pub fn alone(roster: Roster, member: u64, digest: Result<Digest, String>) -> Comparison {
+        let mut comparison = Comparison::new(Index(digest.as_ref().map_or(0, |digest| digest.index)), roster);
+        match digest.is_err() || comparison.roster.is_only_voter(member) {
             true => comparison.add(member, digest),
             false => comparison.readable = Some(member),
         }
@@ -237,18 +237,18 @@ impl Comparison {
     /// Adds the digest of a member, or the damage that has prevented it. Ignores a digest at another index.
     pub fn add(&mut self, member: u64, digest: Result<Digest, String>) {
         if digest.as_ref().ok().is_none_or(|digest| digest.index == self.index.0)
-            && !self.roll.replaced.contains(&member)
+            && !self.roster.replaced.contains(&member)
         {
             self.digests.insert(member, digest);
         }
     }
 
-    fn standing(&self, member: u64) -> Standing {
-        self.roll.standings.get(&member).cloned().unwrap_or_default()
+    fn data_status(&self, member: u64) -> DataStatus {
+        self.roster.statuses.get(&member).cloned().unwrap_or_default()
     }
 
     fn is_damaged(&self, member: u64) -> bool {
-        self.standing(member).is_damaged() || matches!(self.digests.get(&member), Some(Err(_)))
+        self.data_status(member).is_damaged() || matches!(self.digests.get(&member), Some(Err(_)))
     }
 
     /// Returns the members whose digest meets `condition`, except those that are known to be damaged.
@@ -262,10 +262,10 @@ impl Comparison {
     fn open_disputes(&self, side: &BTreeSet<u64>) -> BTreeSet<u64> {
         let earlier = side
             .iter()
-            .filter_map(|id| self.roll.standings.get(id))
-            .flat_map(|own| self.roll.opponents_of(own));
+            .filter_map(|id| self.roster.statuses.get(id))
+            .flat_map(|own| self.roster.opponents_of(own));
         earlier
-            .filter(|id| self.roll.listed.contains(id) && !self.is_damaged(*id) && !side.contains(id))
+            .filter(|id| self.roster.listed.contains(id) && !self.is_damaged(*id) && !side.contains(id))
             .collect()
     }
 
@@ -282,19 +282,20 @@ impl Comparison {
         let side = self.members_with(|other| is_same_state(&digest, other));
         let dissenters = self.members_with(|other| !digest.differences(other).is_empty());
         let voters: Vec<u64> = digest.voters.iter().copied().filter(|id| side.contains(id)).collect();
-        let size = digest.voters.len().max(self.roll.voters.len());
-        let is_witness = |witness: &Standing| {
+        let size = digest.voters.len().max(self.roster.voters.len());
+        let is_witness = |witness: &DataStatus| {
             (!witness.is_copy || self.mutation.is(Mutation::CopyCountedAsWitness))
-                && dissenters.iter().all(|id| can_accuse(witness, &self.standing(*id)))
+                && dissenters.iter().all(|id| can_accuse(witness, &self.data_status(*id)))
         };
-        let witnesses = voters.iter().filter(|id| is_witness(&self.standing(**id))).count();
+        let witnesses = voters.iter().filter(|id| is_witness(&self.data_status(**id))).count();
         let is_proven = witnesses > (size / 2).max(1) || self.mutation.is(Mutation::VerdictWithoutQuorum);
         let damaged = digest.voters.iter().filter(|id| self.is_damaged(**id)).count();
         let is_enough = voters.len() > size / 2 || (!voters.is_empty() && voters.len() + damaged == size);
         let is_unopposed = dissenters.is_empty() && self.open_disputes(&side).is_empty();
         (is_proven || (is_enough && is_unopposed)).then(|| Agreement {
-            confirms_copies: digest.passwords.is_some() && (is_proven || side.is_superset(&self.roll.listed)),
-            sources: voters.into_iter().filter(|id| !self.standing(*id).is_suspect()).collect(),
+            confirms_copies: digest.passwords.is_some()
+                && (is_proven || side.is_superset(&self.roster.listed)),
+            sources: voters.into_iter().filter(|id| !self.data_status(*id).is_suspect()).collect(),
             digest,
         })
     }
@@ -315,14 +316,15 @@ impl Comparison {
                 let side = self.members_with(|other| own.differences(other).is_empty());
                 &self.members_with(|other| !own.differences(other).is_empty()) | &self.open_disputes(&side)
             }
-            (None, _) => &self.open_disputes(&[member].into()) | &self.roll.accusers(member),
+            (None, _) => &self.open_disputes(&[member].into()) | &self.roster.accusers(member),
         };
         if opponents.is_empty() { Verdict::Undecided } else { Verdict::Split(opponents) }
     }
 
-    /// Returns the standing of `member` that follows from its verdict.
-    pub fn standing_after(&self, member: u64) -> Standing {
-        let mut own = Standing { opponents: BTreeMap::new(), is_outvoted: false, ..self.standing(member) };
+    /// Returns the data status of `member` that follows from its verdict.
+    pub fn status_after(&self, member: u64) -> DataStatus {
+        let mut own =
+            DataStatus { opponents: BTreeMap::new(), is_outvoted: false, ..self.data_status(member) };
         let is_readable = self.readable == Some(member) || matches!(self.digests.get(&member), Some(Ok(_)));
         if own.condition == Condition::Unreadable && is_readable {
             own.condition = Condition::Sound;
@@ -335,12 +337,12 @@ impl Comparison {
                 if confirms {
                     own.condition = Condition::Sound;
                 }
-                own.history = self.shared_history(member);
+                own.first_request = self.shared_first_request(member);
             }
             Verdict::Damaged(_) if is_readable => own.condition = Condition::Wrong,
             Verdict::Damaged(_) => own.set_unreadable(),
             Verdict::Split(opponents) => {
-                own.opponents = opponents.into_iter().map(|id| (id, self.roll.generation_of(id))).collect();
+                own.opponents = opponents.into_iter().map(|id| (id, self.roster.generation_of(id))).collect();
                 own.is_outvoted = self.is_outvoted(member, &own);
             }
             Verdict::Undecided => {}
@@ -350,50 +352,57 @@ impl Comparison {
 
     /// Returns whether the others have settled the dispute of a member that lags too far to be compared again. Only
     /// their digests show that: a member that reports no dispute may not have noticed it.
-    fn is_outvoted(&self, member: u64, own: &Standing) -> bool {
+    fn is_outvoted(&self, member: u64, own: &DataStatus) -> bool {
         let Some(agreed) = self.agreement() else { return false };
         let side = self.members_with(|other| is_same_state(&agreed.digest, other));
         let is_witness =
-            |id, other: &Standing| side.contains(&id) && !other.is_copy && can_accuse(other, own);
+            |id, other: &DataStatus| side.contains(&id) && !other.is_copy && can_accuse(other, own);
         let has_third =
-            side.iter().any(|id| !own.opponents.contains_key(id) && is_witness(*id, &self.standing(*id)));
+            side.iter().any(|id| !own.opponents.contains_key(id) && is_witness(*id, &self.data_status(*id)));
         let has_opponents = own.opponents.keys().all(|id| side.contains(id));
         // A member that differs sends snapshots until it knows of its damage.
         let is_unanimous = side == self.members_with(|_| true);
         !self.has_digest(member)
             && is_unanimous
-            && (self.roll.has_quorum(is_witness) || (has_third && has_opponents))
+            && (self.roster.has_quorum(is_witness) || (has_third && has_opponents))
     }
 
     /// Returns the history of the other members that have the data of `member`, preferring its own.
-    fn shared_history(&self, member: u64) -> Option<u64> {
-        let (own, digest) = (self.standing(member).history, self.digests.get(&member)?.as_ref().ok()?);
+    fn shared_first_request(&self, member: u64) -> Option<u64> {
+        let (own, digest) =
+            (self.data_status(member).first_request, self.digests.get(&member)?.as_ref().ok()?);
         let others =
             self.members_with(|other| is_same_state(digest, other)).into_iter().filter(|id| *id != member);
-        others.filter_map(|id| self.standing(id).history).max_by_key(|history| Some(*history) == own).or(own)
+        others
+            .filter_map(|id| self.data_status(id).first_request)
+            .max_by_key(|first_request| Some(*first_request) == own)
+            .or(own)
     }
 
     /// Returns the members that are intact, and would learn nothing else from a comparison of their own.
     pub fn confirmed_members(&self) -> impl Iterator<Item = u64> {
-        let is_confirmed =
-            |id: &u64| self.verdict(*id) == Verdict::Intact && self.standing_after(*id) == self.standing(*id);
+        let is_confirmed = |id: &u64| {
+            self.verdict(*id) == Verdict::Intact && self.status_after(*id) == self.data_status(*id)
+        };
         self.digests.keys().copied().filter(is_confirmed)
     }
 
-    /// Returns the members that would change their standing if they compared now.
+    /// Returns the members that would change their data status if they compared now.
     pub fn unaware_members(&self) -> impl Iterator<Item = u64> {
-        let doubts = |standing: Standing| (standing.is_damaged(), standing.is_disputed(), standing.is_copy);
+        let doubts = |data_status: DataStatus| {
+            (data_status.is_damaged(), data_status.is_disputed(), data_status.is_copy)
+        };
         self.digests
             .keys()
             .copied()
-            .filter(move |id| doubts(self.standing(*id)) != doubts(self.standing_after(*id)))
+            .filter(move |id| doubts(self.data_status(*id)) != doubts(self.status_after(*id)))
     }
 }
 
 /// Returns false if `witness` has seen a cluster begin to which `accused` may never have belonged.
-fn can_accuse(witness: &Standing, accused: &Standing) -> bool {
-    let has_just_joined = accused.is_copy && accused.history.is_none();
-    witness.history.is_none() || witness.history == accused.history || has_just_joined
+fn can_accuse(witness: &DataStatus, accused: &DataStatus) -> bool {
+    let has_just_joined = accused.is_copy && accused.first_request.is_none();
+    witness.first_request.is_none() || witness.first_request == accused.first_request || has_just_joined
 }
 
 pub(crate) fn is_same_state(a: &Digest, b: &Digest) -> bool {
@@ -408,24 +417,24 @@ mod tests {
         Digest { index: 7, voters: vec![1, 2, 3], keys, passwords: Some(passwords), ..Digest::default() }
     }
 
-    fn compare<const N: usize>(members: [(u64, Standing, Digest); N]) -> Comparison {
-        let (mut roll, list) =
-            (Roll::default(), [1, 2, 3].map(|id| store::Member { id, ..Default::default() }));
-        members.iter().for_each(|(id, standing, _)| roll.add(*id, standing.clone(), &list));
-        let mut comparison = Comparison::new(Index(7), roll);
+    fn compare<const N: usize>(members: [(u64, DataStatus, Digest); N]) -> Comparison {
+        let (mut roster, list) =
+            (Roster::default(), [1, 2, 3].map(|id| store::Member { id, ..Default::default() }));
+        members.iter().for_each(|(id, data_status, _)| roster.add(*id, data_status.clone(), &list));
+        let mut comparison = Comparison::new(Index(7), roster);
         members.into_iter().for_each(|(id, _, digest)| comparison.add(id, Ok(digest)));
         comparison
     }
 
     /// Returns the verdict of member 1.
     fn verdict<const N: usize>(digests: [(u64, Digest); N]) -> Verdict {
-        compare(digests.map(|(id, digest)| (id, Standing::default(), digest))).verdict(1)
+        compare(digests.map(|(id, digest)| (id, DataStatus::default(), digest))).verdict(1)
     }
 
-    fn member(id: u64, keys: u32, change: fn(&mut Standing)) -> (u64, Standing, Digest) {
-        let mut standing = Standing::default();
-        change(&mut standing);
-        (id, standing, digest(keys, 0))
+    fn member(id: u64, keys: u32, change: fn(&mut DataStatus)) -> (u64, DataStatus, Digest) {
+        let mut data_status = DataStatus::default();
+        change(&mut data_status);
+        (id, data_status, digest(keys, 0))
     }
 
     #[test]
@@ -435,17 +444,17 @@ mod tests {
             compare([member(1, 0, |_| ()), source(), copy()]).verdict(1),
             Verdict::Split([2, 3].into())
         );
-        assert!(compare([source(), copy()]).standing_after(3).is_copy);
-        assert!(!compare([member(1, 9, |_| ()), source(), copy()]).standing_after(3).is_copy);
+        assert!(compare([source(), copy()]).status_after(3).is_copy);
+        assert!(!compare([member(1, 9, |_| ()), source(), copy()]).status_after(3).is_copy);
     }
 
     #[test]
     fn members_that_began_another_history_accuse_nobody() {
-        let empty = |id| member(id, 9, |own| own.history = Some(2));
-        for old in [member(1, 0, |own| own.history = Some(1)), member(1, 0, |_| ())] {
+        let empty = |id| member(id, 9, |own| own.first_request = Some(2));
+        for old in [member(1, 0, |own| own.first_request = Some(1)), member(1, 0, |_| ())] {
             let comparison = compare([old, empty(2), empty(3)]);
-            assert!((1..=3).all(|id| comparison.standing_after(id).is_disputed()));
-            assert!(!comparison.standing_after(1).accepts_snapshot());
+            assert!((1..=3).all(|id| comparison.status_after(id).is_disputed()));
+            assert!(!comparison.status_after(1).accepts_snapshot());
         }
     }
 
@@ -453,33 +462,31 @@ mod tests {
     fn dispute_ends_when_the_opponent_is_damaged_or_removed_but_not_when_it_is_absent() {
         let own = || member(1, 0, |own| own.opponents = [(2, 0)].into());
         let absent = compare([own(), member(3, 0, |own| own.is_copy = true)]);
-        assert!([1, 3].iter().all(|id| absent.standing_after(*id).is_disputed()));
+        assert!([1, 3].iter().all(|id| absent.status_after(*id).is_disputed()));
         assert!(
             !compare([own(), member(2, 9, |own| own.condition = Condition::Wrong)])
-                .standing_after(1)
+                .status_after(1)
                 .is_suspect()
         );
-        assert!(
-            !compare([member(1, 0, |own| own.opponents = [(4, 0)].into())]).standing_after(1).is_suspect()
-        );
+        assert!(!compare([member(1, 0, |own| own.opponents = [(4, 0)].into())]).status_after(1).is_suspect());
     }
 
     #[test]
     fn dispute_with_a_lagging_member_includes_it_until_it_replaces_its_database() {
         for (generation, is_disputed) in [(0, true), (1, false)] {
-            let lagging = (2, Standing { generation, ..Standing::default() }, Digest::default());
+            let lagging = (2, DataStatus { generation, ..DataStatus::default() }, Digest::default());
             let copy = |id| member(id, 0, |own| (own.opponents, own.is_copy) = ([(2, 0)].into(), true));
             let comparison = compare([copy(1), lagging, copy(3)]);
-            assert_eq!([1, 2, 3].map(|id| comparison.standing_after(id).is_disputed()), [is_disputed; 3]);
+            assert_eq!([1, 2, 3].map(|id| comparison.status_after(id).is_disputed()), [is_disputed; 3]);
         }
     }
 
     #[test]
     fn lagging_member_in_a_dispute_accepts_a_snapshot_only_if_it_has_seen_the_others_agree() {
-        let lagging = |(id, standing, _)| (id, standing, Digest::default());
+        let lagging = |(id, data_status, _)| (id, data_status, Digest::default());
         let accepts = |opponent, third, learner| {
             let own = lagging(member(1, 0, |own| own.opponents = [(2, 0)].into()));
-            compare([own, opponent, third, learner]).standing_after(1).accepts_snapshot()
+            compare([own, opponent, third, learner]).status_after(1).accepts_snapshot()
         };
         let (plain, copy) =
             (|id, keys| member(id, keys, |_| ()), |id| member(id, 9, |own| own.is_copy = true));
@@ -496,14 +503,14 @@ mod tests {
         for (condition, expected) in
             [(Condition::Unreadable, Condition::Sound), (Condition::Wrong, Condition::Wrong)]
         {
-            let mut roll = Roll::default();
-            roll.add(
+            let mut roster = Roster::default();
+            roster.add(
                 1,
-                Standing { condition, ..Standing::default() },
+                DataStatus { condition, ..DataStatus::default() },
                 &[store::Member { id: 1, ..Default::default() }],
             );
-            let comparison = Comparison::alone(roll, 1, Ok(Digest { voters: vec![1], ..digest(0, 0) }));
-            assert_eq!(comparison.standing_after(1).condition, expected);
+            let comparison = Comparison::alone(roster, 1, Ok(Digest { voters: vec![1], ..digest(0, 0) }));
+            assert_eq!(comparison.status_after(1).condition, expected);
         }
     }
 

@@ -1,5 +1,5 @@
 //! Decides when a running member compares its data, and when it tries to stop for a repair.
-use crate::{Comparison, Roll, Standing};
+use crate::{Comparison, DataStatus, Roster};
 
 /// Time from the start to the first comparison, in which clients reconnect. With `--auto-repair` there is no delay.
 const START_DELAY_MS: u64 = 10_000;
@@ -24,7 +24,7 @@ pub enum Duty {
     Compare,
     /// Ask the others for their status, and call [`Schedule::surveyed`].
     Survey,
-    /// Stop for a repair if [`crate::Database::check_repair`] and [`Roll::can_spare`] permit it.
+    /// Stop for a repair if [`crate::Database::check_repair`] and [`Roster::can_spare`] permit it.
     Repair,
 }
 
@@ -45,7 +45,7 @@ pub struct Schedule {
     repair_ms: Option<u64>,
     generation: Option<u64>,
     /// The members after the last comparison.
-    roll: Roll,
+    roster: Roster,
     /// Whether the last comparison has found a member that can give a copy.
     has_source: bool,
 }
@@ -64,7 +64,7 @@ impl Schedule {
             survey_ms: 0,
             repair_ms,
             generation: None,
-            roll: Roll::default(),
+            roster: Roster::default(),
             has_source: false,
         }
     }
@@ -76,17 +76,17 @@ impl Schedule {
 
     /// Returns whether the member must check its own file in the next comparison, even if nobody else takes part.
     pub fn must_read(&self, now_ms: u64) -> bool {
-        self.roll.is_only_voter(self.id) || self.needs_reading || now_ms >= self.read_ms + INTERVAL_MS
+        self.roster.is_only_voter(self.id) || self.needs_reading || now_ms >= self.read_ms + INTERVAL_MS
     }
 
     /// Returns what is due.
-    pub fn next(&mut self, now_ms: u64, own: &Standing) -> Option<Duty> {
+    pub fn next(&mut self, now_ms: u64, own: &DataStatus) -> Option<Duty> {
         if self.generation.replace(own.generation).is_some_and(|before| before != own.generation) {
             (self.compare_ms, self.retry_ms) = (0, RETRY_MIN_MS);
         }
         if own.is_damaged() && self.has_source && self.repair_ms.is_some_and(|due_ms| due_ms <= now_ms) {
             // Members that have given way to each other try again at different times.
-            let rank = self.roll.listed.range(..self.id).count() as u64;
+            let rank = self.roster.listed.range(..self.id).count() as u64;
             self.repair_ms = Some(now_ms + REPAIR_RETRY_MS * (1 + rank));
             Some(Duty::Repair)
         } else if self.next_comparison_ms() <= now_ms {
@@ -107,28 +107,28 @@ impl Schedule {
 
     /// Records that a comparison has [confirmed](Comparison::confirmed_members) this member, whoever has run it.
     pub fn confirmed(&mut self, now_ms: u64, size_bytes: u64) {
-        let rank = self.roll.standings.range(..self.id).count() as u64;
+        let rank = self.roster.statuses.range(..self.id).count() as u64;
         self.routine_ms = now_ms + INTERVAL_MS + rank * (TURN_MS + size_bytes / PAUSE_BYTES_PER_MS);
         self.read_ms = now_ms;
     }
 
-    /// Schedules a comparison if a member has come, gone or changed its standing since the last one.
-    pub fn surveyed(&mut self, roll: &Roll) {
-        if *roll != self.roll {
+    /// Schedules a comparison if a member has come, gone or changed its data status since the last one.
+    pub fn surveyed(&mut self, roster: &Roster) {
+        if *roster != self.roster {
             self.compare_ms = 0;
         }
     }
 
     /// Schedules the next comparison. `size_bytes` is the size of the data.
     pub fn compared(&mut self, now_ms: u64, comparison: &Comparison, size_bytes: u64) {
-        let (agreement, own) = (comparison.agreement(), comparison.standing_after(self.id));
-        self.roll = comparison.roll().clone();
-        let has_hashed = self.roll.standings.keys().any(|id| comparison.has_digest(*id));
+        let (agreement, own) = (comparison.agreement(), comparison.status_after(self.id));
+        self.roster = comparison.roster().clone();
+        let has_hashed = self.roster.statuses.keys().any(|id| comparison.has_digest(*id));
         let is_judged = comparison.has_digest(self.id);
-        let has_missed_one = !self.roll.standings.keys().all(|id| comparison.has_digest(*id));
+        let has_missed_one = !self.roster.statuses.keys().all(|id| comparison.has_digest(*id));
         let is_final = is_judged && agreement.is_some() && !(own.is_copy && has_missed_one);
         self.has_source = agreement.is_some_and(|agreed| !agreed.sources.is_empty());
-        self.roll.standings.insert(self.id, own);
+        self.roster.statuses.insert(self.id, own);
         if comparison.has_read(self.id) {
             (self.needs_reading, self.read_ms) = (false, now_ms);
         }
@@ -150,11 +150,11 @@ mod tests {
 
     #[test]
     fn one_comparison_an_hour_serves_all_and_another_member_takes_over() {
-        let own = Standing::default();
+        let own = DataStatus::default();
         let mut members = [1, 2, 3].map(|id| Schedule::new(id, None));
         for member in &mut members {
             member.next(START_DELAY_MS, &own);
-            (1..=3).for_each(|id| member.roll.add(id, own.clone(), []));
+            (1..=3).for_each(|id| member.roster.add(id, own.clone(), []));
             member.confirmed(0, 0);
         }
         let mut rounds = Vec::new();

@@ -257,7 +257,7 @@ impl World {
         let deleted = backup.bucket.deleted.get();
         // Each member believes for a while that its database differs.
         let differs = self.faults_enabled && (now_ms / 3000 + id).is_multiple_of(7)
-            || process.applier.database().standing().is_suspect();
+            || process.applier.database().data_status().is_suspect();
         backup.has_wrong_revisions |= process.is_damaged;
         let mut source = ProcessSource {
             process,

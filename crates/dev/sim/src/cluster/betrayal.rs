@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use disk::{Disk, MemDisk, Open};
 use raft::{Entry, Index, MemberId, Role};
-use replica::{Finding, Rival, StartedMember};
+use replica::{Finding, OtherCluster, StartedMember};
 use store::Store;
 
 use super::raw_damage;
@@ -156,13 +156,13 @@ impl World {
             }
             if own.voters().eq([id]) {
                 // It would elect itself, and the ledger knows only one cluster.
-                let origin = boot::database(&disk).load_standing()?.past.origin;
-                let rival = Rival {
+                let origin = boot::database(&disk).load_status()?.log_status.origin;
+                let other = OtherCluster {
                     has_same_id: true,
                     has_leader: true,
                     members: members.list.values().cloned().collect(),
                 };
-                let finding = Finding::of_rival(&rival, leader, &own, origin, true);
+                let finding = Finding::of_other_cluster(&other, leader, &own, origin, true);
                 if own.list.len() == 1 && own.removed.is_empty() && finding != Some(Finding::SecondCluster) {
                     return Err(format!("member {id} becomes a second cluster").into());
                 }
@@ -200,7 +200,7 @@ impl World {
             self.advance_time(if is_busy { 1 } else { 10 });
         }
         for (id, _) in victims {
-            let loss = boot::database(&copy(&self.members[&id].disk)).load_standing()?.past.loss;
+            let loss = boot::database(&copy(&self.members[&id].disk)).load_status()?.log_status.loss;
             if loss.map(|loss| (loss.leader.0, loss.term)) != Some(leadership) {
                 return Err(format!("member {id} has forgotten that it has lost entries").into());
             }

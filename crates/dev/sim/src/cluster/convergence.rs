@@ -201,7 +201,7 @@ impl World {
                 raft.committed(),
                 process.applier.index(),
                 raft.conf_state().voters,
-                process.applier.database().standing().findings()
+                process.applier.database().data_status().findings()
             )
         };
         self.members.values().map(describe).collect()

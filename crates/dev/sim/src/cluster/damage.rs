@@ -129,7 +129,8 @@ impl World {
     }
 
     fn lost_opponent(&self) -> Option<u64> {
-        let opponents = self.members.keys().filter_map(|id| self.standing(*id)).flat_map(|own| own.opponents);
+        let opponents =
+            self.members.keys().filter_map(|id| self.data_status(*id)).flat_map(|own| own.opponents);
         let mut listed = opponents.filter(|(id, _)| self.ledger.latest_model().members.contains_key(id));
         listed.find(|(id, _)| self.members[id].departure.is_some()).map(|(id, _)| id)
     }
@@ -159,7 +160,7 @@ impl World {
             && self.is_damaged(id)
             && !self.flips_bits()
             && self.rng.once_in(150)
-            && self.standing(id).is_some_and(|own| !own.is_suspect())
+            && self.data_status(id).is_some_and(|own| !own.is_suspect())
         {
             self.invite_snapshot(id);
         } else if self.fleet.is_used() && !self.faults_enabled && self.rng.once_in(500) {
@@ -187,12 +188,12 @@ impl World {
 
     /// Creates the marker as an operator does, if the member is disputed.
     fn settle_dispute(&mut self, id: u64) {
-        let is_unaware = self.standing(id).is_some_and(|own| !own.is_damaged());
-        let is_disputed = self.standing(id).is_some_and(|own| own.is_disputed());
+        let is_unaware = self.data_status(id).is_some_and(|own| !own.is_damaged());
+        let is_disputed = self.data_status(id).is_some_and(|own| own.is_disputed());
         let is_accused = self
             .members
             .keys()
-            .filter_map(|other| self.standing(*other))
+            .filter_map(|other| self.data_status(*other))
             .any(|other| other.opponents.contains_key(&id));
         if is_disputed || (is_unaware && !self.faults_enabled && (is_accused || !self.flips_bits())) {
             let marked = boot::database(&self.members[&id].disk).mark_damaged();
@@ -307,13 +308,13 @@ impl World {
 /// Fails if a suspect member sends a snapshot, unless it is only disputed, and a voter that is no opponent needs one
 /// while entries wait for a quorum.
 fn check_snapshot(sender: &Process, receiver: raft::MemberId) -> Result<(), String> {
-    let standing = sender.applier.database().standing();
+    let data_status = sender.applier.database().data_status();
     let is_voter = sender.store().members().voters().any(|id| id == receiver.0);
-    let is_justified = standing.is_disputed()
-        && !standing.opponents.contains_key(&receiver.0)
+    let is_justified = data_status.is_disputed()
+        && !data_status.opponents.contains_key(&receiver.0)
         && is_voter
         && sender.needed_for_quorum.contains(&receiver);
-    if standing.is_suspect() && !is_justified {
+    if data_status.is_suspect() && !is_justified {
         return Err(format!("member {} sends a snapshot although its data is suspect", sender.id()));
     }
     Ok(())

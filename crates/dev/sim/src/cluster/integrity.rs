@@ -6,8 +6,8 @@ use lifecycle::{Event, RepairFailure, Step};
 use node::Input;
 use raft::{Index, Term};
 use replica::{
-    Comparison, Duty, Finding, PinRequest, Pinned, ReceivedDatabase, Rendezvous, Roll, Schedule, Standing,
-    Verdict,
+    Comparison, DataStatus, Duty, Finding, PinRequest, Pinned, ReceivedDatabase, Rendezvous, Roster,
+    Schedule, Verdict,
 };
 
 use super::damage::change_urls;
@@ -32,7 +32,7 @@ pub(super) struct Integrity {
     repairs: u64,
     /// Whether a damaged member has given a copy since the last start.
     had_bad_source: bool,
-    /// Whether the member has saved a suspect standing. Only a copy or a comparison may end that.
+    /// Whether the member has saved a suspect data status. Only a copy or a comparison may end that.
     must_stay_suspect: bool,
 }
 
@@ -40,9 +40,9 @@ pub(super) struct Integrity {
 struct Round {
     index: Index,
     until_ms: u64,
-    roll: Roll,
-    /// The standing at the beginning, or `None` if the member is stopped for a repair.
-    own: Option<Standing>,
+    roster: Roster,
+    /// The data status at the beginning, or `None` if the member is stopped for a repair.
+    own: Option<DataStatus>,
     pins: BTreeMap<u64, mpsc::Receiver<Pinned>>,
 }
 
@@ -78,8 +78,8 @@ impl World {
         self.members.get(&id).filter(|member| !member.disk.has_lost_power())?.process.as_ref()
     }
 
-    pub fn standing(&self, id: u64) -> Option<Standing> {
-        Some(self.powered_process(id)?.applier.database().standing())
+    pub fn data_status(&self, id: u64) -> Option<DataStatus> {
+        Some(self.powered_process(id)?.applier.database().data_status())
     }
 
     /// If a repair has installed a copy since the last start, returns whether its source was intact.
@@ -94,7 +94,7 @@ impl World {
 
     /// Begins the schedule of a member that has started, and checks that it remembers its verdict.
     pub fn begin_schedule(&mut self, id: u64) -> Result<(), String> {
-        let (now_ms, saved) = (self.now_ms(), boot::database(&self.members[&id].disk).load_standing());
+        let (now_ms, saved) = (self.now_ms(), boot::database(&self.members[&id].disk).load_status());
         let delay_ms = self.members[&id].program.as_ref().map(|program| program.table.repair_delay_ms());
         let Some(Integrity { schedule, must_stay_suspect, .. }) = self.integrity(id) else { return Ok(()) };
         if std::mem::take(must_stay_suspect) && saved.is_ok_and(|own| !own.is_suspect() && !own.is_copy) {
@@ -137,7 +137,7 @@ impl World {
         }
         // Stands for the compactions whose hash is not confirmed, and for the hour.
         let (own, is_requested) =
-            (self.standing(id), self.rng.once_in(if self.faults_enabled { 1500 } else { 100 }));
+            (self.data_status(id), self.rng.once_in(if self.faults_enabled { 1500 } else { 100 }));
         let step = self.members[&id].program.as_ref().map(|program| program.step);
         let Some(integrity) = self.integrity(id) else { return Ok(()) };
         if is_requested {
@@ -161,10 +161,10 @@ impl World {
             Some(Duty::Compare) => self.begin_comparison(id, own)?,
             Some(Duty::Repair) => self.stop_for_repair(id)?,
             Some(Duty::Survey) => {
-                let _ = self.powered_process(id).map(|process| process.applier.database().load_standing());
-                let roll = self.survey(id, Roll::default());
+                let _ = self.powered_process(id).map(|process| process.applier.database().load_status());
+                let roster = self.survey(id, Roster::default());
                 if let Some(Integrity { schedule: Some((schedule, _)), .. }) = self.integrity(id) {
-                    schedule.surveyed(&roll);
+                    schedule.surveyed(&roster);
                 }
             }
             None => {}
@@ -185,15 +185,19 @@ impl World {
         reached.filter_map(|other| Some((*other, self.powered_process(*other)?)))
     }
 
-    fn survey(&self, id: u64, mut roll: Roll) -> Roll {
+    fn survey(&self, id: u64, mut roster: Roster) -> Roster {
         if self.members[&id].process.is_none() {
-            roll.add(id, Standing { condition: replica::Condition::Wrong, ..Standing::default() }, []);
+            roster.add(id, DataStatus { condition: replica::Condition::Wrong, ..DataStatus::default() }, []);
         }
         for (other, process) in self.responding(id) {
-            roll.add_removed(process.store().members().removed.iter().copied());
-            roll.add(other, process.applier.database().standing(), process.store().members().list.values());
+            roster.add_removed(process.store().members().removed.iter().copied());
+            roster.add(
+                other,
+                process.applier.database().data_status(),
+                process.store().members().list.values(),
+            );
         }
-        roll
+        roster
     }
 
     fn stop_for_repair(&mut self, id: u64) -> Result<(), String> {
@@ -201,7 +205,7 @@ impl World {
         let Some(process) = self.powered_process(id) else { return Ok(()) };
         let (size_bytes, disk) = (process.store().backend().size(), self.members[&id].disk.clone());
         if process.applier.database().check_repair(now_s, size_bytes).is_err()
-            || !self.survey(id, Roll::default()).can_spare(id)
+            || !self.survey(id, Roster::default()).can_spare(id)
         {
             return Ok(());
         }
@@ -214,17 +218,17 @@ impl World {
         self.handle_damage(id, Event::StoppedForRepair)
     }
 
-    fn begin_comparison(&mut self, id: u64, own: Option<Standing>) -> Result<(), String> {
+    fn begin_comparison(&mut self, id: u64, own: Option<DataStatus>) -> Result<(), String> {
         let (ids, applied): (Vec<_>, Vec<_>) =
             self.responding(id).map(|(id, process)| (id, process.applier.index().0)).unzip();
-        let (roll, until_ms) =
-            (self.survey(id, Roll::default()), self.now_ms() + self.rng.below(PIN_TIMEOUT_MS));
+        let (roster, until_ms) =
+            (self.survey(id, Roster::default()), self.now_ms() + self.rng.below(PIN_TIMEOUT_MS));
         let Some(integrity) = self.integrity(id) else { return Ok(()) };
         let (index, with_copy) =
             (integrity.rendezvous.next_index(applied.into_iter().max().unwrap_or(0)), own.is_none());
         let (senders, receivers): (Vec<_>, Vec<_>) = ids.iter().map(|_| mpsc::channel()).unzip();
         integrity.round =
-            Some(Round { index, until_ms, roll, own, pins: ids.iter().copied().zip(receivers).collect() });
+            Some(Round { index, until_ms, roster, own, pins: ids.iter().copied().zip(receivers).collect() });
         for (other, sender) in ids.into_iter().zip(senders) {
             let deliver = Box::new(move |pinned| drop(sender.send(pinned)));
             let Some(process) = self.members.get_mut(&other).and_then(|m| m.process.as_mut()) else {
@@ -238,24 +242,24 @@ impl World {
     }
 
     fn finish_comparison(&mut self, id: u64, round: Round) -> Result<(), String> {
-        let Round { index, roll, own, pins: receivers, .. } = round;
+        let Round { index, roster, own, pins: receivers, .. } = round;
         let pins: BTreeMap<u64, Pinned> = self
             .responding(id)
             .filter_map(|(id, _)| Some((id, receivers.get(&id)?.try_recv().ok()?)))
             .collect();
         drop(receivers);
-        let may_lag = own.is_none() || roll.needs_digests(id);
-        let has_met = pins.len() >= roll.quorum().max(2) && (may_lag || pins.contains_key(&id));
+        let may_lag = own.is_none() || roster.needs_digests(id);
+        let has_met = pins.len() >= roster.quorum().max(2) && (may_lag || pins.contains_key(&id));
         // A real member tries several indexes in each attempt to repair.
         if !has_met && own.is_none() && !self.faults_enabled && !self.rng.once_in(8) {
             return Ok(());
         }
-        let mut comparison = Comparison::new(index, self.survey(id, roll));
+        let mut comparison = Comparison::new(index, self.survey(id, roster));
         if let Some(pinned) = pins.get(&id).filter(|_| !has_met)
             && let Some(digest) =
                 pinned.state.digest(&|| false).map_err(|error| error.to_string()).transpose()
         {
-            comparison = Comparison::alone(comparison.roll().clone(), id, digest);
+            comparison = Comparison::alone(comparison.roster().clone(), id, digest);
         }
         comparison.inject(self.mutation);
         for (other, pinned) in pins.iter().filter(|_| has_met) {
@@ -281,12 +285,17 @@ impl World {
         self.record_verdict(id, &before, &comparison)
     }
 
-    fn record_verdict(&mut self, id: u64, before: &Standing, comparison: &Comparison) -> Result<(), String> {
+    fn record_verdict(
+        &mut self,
+        id: u64,
+        before: &DataStatus,
+        comparison: &Comparison,
+    ) -> Result<(), String> {
         let (verdict, now_ms) = (comparison.verdict(id), self.now_ms());
         let Some(process) = self.members.get_mut(&id).and_then(|m| m.process.as_mut()) else { return Ok(()) };
         let database = process.applier.database().clone();
-        let is_saved = database.record_standing(before, comparison.standing_after(id)).is_ok();
-        let own = database.standing();
+        let is_saved = database.record_status(before, comparison.status_after(id)).is_ok();
+        let own = database.data_status();
         process.input(Input::Suspect { is_suspect: own.is_suspect() });
         if let Some(Integrity { schedule: Some((schedule, started_ms)), must_stay_suspect, .. }) =
             self.integrity(id)

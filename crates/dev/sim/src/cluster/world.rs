@@ -430,7 +430,7 @@ impl World {
         let reason = match halt {
             Halt::Violation(_)
                 if self.members[&id].is_betrayed
-                    && self.standing(id).is_some_and(|own| own.past.loss.is_some()) =>
+                    && self.data_status(id).is_some_and(|own| own.log_status.loss.is_some()) =>
             {
                 self.members
                     .entry(id)

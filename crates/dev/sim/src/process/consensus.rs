@@ -153,7 +153,8 @@ impl Process {
                 }
                 Work::Contradicted(finding) => return Err(Halt::Violation(finding.to_string())),
                 Work::Loss(loss) => {
-                    let stored = self.applier.database().update_past(|past| past.loss = loss);
+                    let stored =
+                        self.applier.database().update_log_status(|log_status| log_status.loss = loss);
                     stored.map_err(|error| Halt::Exited(error.to_string()))?;
                 }
                 Work::CheckLink(peer) => self.out.push(Outgoing::LinkCheck(peer.0)),

@@ -302,13 +302,13 @@ impl Process {
         let applied = restored.applied;
         let node =
             Node::new(config, restored).map_err(|error| format!("the node does not start: {error}"))?;
-        let past = boot::database(disk).load_standing().unwrap_or_default().past;
-        let mut consensus = Consensus::new(node, past);
+        let log_status = boot::database(disk).load_status().unwrap_or_default().log_status;
+        let mut consensus = Consensus::new(node, log_status);
         consensus.inject(mutation);
         let mut applier =
             Applier::new(store, boot::database(disk), limits, applied, consensus.synced().clone());
         applier.inject(mutation);
-        let is_suspect = applier.database().load_standing().is_ok_and(|own| own.is_suspect());
+        let is_suspect = applier.database().load_status().is_ok_and(|own| own.is_suspect());
         calls.extend(is_suspect.then_some(Input::Suspect { is_suspect }));
         let first = applier.take_output().map_err(|error| error.to_string())?;
         let mut compactor = compaction::Compactor::new(settings::compaction_pace(&mut rng), &mut rng);

@@ -201,7 +201,7 @@ impl Damage {
 }
 
 /// Opens the database and applies the rest of the log, as a start does. Returns `None` if that fails.
-fn start(files: &Files, log: &wal::Wreck) -> Option<store::Store> {
+fn start(files: &Files, log: &wal::LogScan) -> Option<store::Store> {
     let Input { disk, database, .. } = input(files);
     let options = backend::Options { map_min_bytes: 0, growth_bytes: 1 << 20, ..Default::default() };
     let mut store = replica::replay::open(backend::Backend::open(disk, &database, options).ok()?).ok()?;
@@ -226,7 +226,7 @@ struct Answers {
 
 impl Answers {
     /// Starts a store, and reads each key that may ever have been written.
-    fn add(&mut self, files: &Files, log: &wal::Wreck) {
+    fn add(&mut self, files: &Files, log: &wal::LogScan) {
         let Some(store) = start(files, log) else {
             self.refused_starts += 1;
             return;
@@ -253,7 +253,7 @@ impl Answers {
 fn random_damage_to_aged_files_gives_no_wrong_answer() {
     let [_, original] = record(&balsa());
     let intact = input(&original);
-    let log = wal::Wreck::read(&*intact.disk, intact.wal_dir.as_deref().unwrap()).unwrap();
+    let log = wal::LogScan::read(&*intact.disk, intact.wal_dir.as_deref().unwrap()).unwrap();
     let mut undamaged = Answers::default();
     undamaged.add(&original, &log);
     assert_eq!(undamaged.right, 150, "{undamaged:?}");

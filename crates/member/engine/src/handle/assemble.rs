@@ -138,7 +138,7 @@ pub fn assemble(parts: Parts, restored: RestoredMember) -> Result<(Arc<Engine>, 
     let ((apply, apply_jobs), (commit, commit_jobs)) = (mailbox(), mailbox());
     let mut threads = Threads { handles: HashMap::new(), raft, wal, snap, apply, commit };
 
-    let consensus = Consensus::new(node, parts.database.standing().past);
+    let consensus = Consensus::new(node, parts.database.data_status().log_status);
     let synced = consensus.synced().clone();
     let ids = Ids { member: member_id, cluster: cluster_id };
     let engine = Arc::new(new_engine(&parts, ids, &store, applied, &consensus, &mut threads)?);
@@ -148,7 +148,7 @@ pub fn assemble(parts: Parts, restored: RestoredMember) -> Result<(Arc<Engine>, 
     if restored.is_removed {
         parts.removed.notify_one();
     }
-    engine.publish_standing();
+    engine.publish_status();
     if restored.needs_snapshot {
         let _ = threads.raft.push(jobs::Raft::Input(Input::ForceSnapshot));
     }

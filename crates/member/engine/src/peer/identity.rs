@@ -33,7 +33,7 @@ pub const RAFT_TO: &str = "x-raft-to";
 pub const INCARNATION: &str = "x-balsa-incarnation";
 /// Header with the [`wal::origin`] of a restored sender.
 pub const ORIGIN: &str = "x-balsa-restored";
-/// Header of Raft's requests with the [`replica::Standing::history`] of its sender.
+/// Header of Raft's requests with the [`replica::DataStatus::first_request`] of its sender.
 pub const HISTORY: &str = "x-balsa-history";
 /// Header of each response to `/members` with the name of the responding member.
 const MEMBER_NAME: &str = "x-balsa-member";
@@ -168,7 +168,7 @@ pub fn sender_of(headers: &HeaderMap) -> Option<(MemberId, Vec<String>)> {
     urls.iter().all(|url| golang::Url::parse(url).is_ok()).then_some((from, urls))
 }
 
-/// Returns the URLs at which a member with the URLs `own` calls a stranger back: a few, and with TLS if it has that.
+/// Returns the URLs at which a member with the URLs `own` calls an unknown peer back: a few, and with TLS if it has that.
 pub fn callable(own: &[String], claimed: Vec<String>) -> Vec<String> {
     const URLS_MAX: usize = 4;
     let is_secure = |url: &String| url.starts_with("https:") || url.starts_with("unixs:");
@@ -180,7 +180,7 @@ impl Peers {
     /// Adds the headers of a request for a stream, or with a message or a snapshot.
     pub(super) fn add_raft_headers(&self, headers: &mut HeaderMap) {
         self.identity().add_headers(headers);
-        if let Some(history) = self.0.deps.files.database.standing().history {
+        if let Some(history) = self.0.deps.files.database.data_status().first_request {
             headers.insert(HISTORY, history.into());
         }
     }
@@ -189,7 +189,7 @@ impl Peers {
     /// two logs wherever their terms happen to be equal.
     pub fn check_history(&self, headers: &HeaderMap) -> Result<(), replica::Finding> {
         let theirs = header_str(headers, HISTORY).parse().ok();
-        self.0.deps.files.database.standing().admit_history(theirs).inspect_err(|finding| {
+        self.0.deps.files.database.data_status().admit_first_request(theirs).inspect_err(|finding| {
             if self.identity().may_log_origin() {
                 log::error!(
                     "refused a member of another history",
@@ -208,17 +208,17 @@ impl Peers {
     }
 
     /// Notes the sender of a request for a stream that this member has refused. It may belong to another cluster.
-    pub fn note_stranger(&self, headers: &HeaderMap) {
+    pub fn note_unknown_peer(&self, headers: &HeaderMap) {
         if let Some(sender) = sender_of(headers) {
-            self.0.stranger.send_replace(Some(sender));
+            self.0.unknown_peer.send_replace(Some(sender));
         }
     }
 
-    /// Waits for a call of [`Peers::note_stranger`]. Returns the id and the URLs that it claims.
-    pub async fn next_stranger(&self) -> Option<(MemberId, Vec<String>)> {
+    /// Waits for a call of [`Peers::note_unknown_peer`]. Returns the id and the URLs that it claims.
+    pub async fn next_unknown_peer(&self) -> Option<(MemberId, Vec<String>)> {
         // `self` owns the sender, so the wait cannot fail.
-        let _ = self.0.stranger.subscribe().wait_for(Option::is_some).await;
-        self.0.stranger.send_replace(None)
+        let _ = self.0.unknown_peer.subscribe().wait_for(Option::is_some).await;
+        self.0.unknown_peer.send_replace(None)
     }
 }
 

@@ -102,7 +102,7 @@ struct Shared {
     entries: Mutex<LastEntries>,
     watched: prefix_reads::WatchedPrefixes,
     /// Id and URLs of the last unknown member that has asked for a stream.
-    stranger: tokio::sync::watch::Sender<Option<(MemberId, Vec<String>)>>,
+    unknown_peer: tokio::sync::watch::Sender<Option<(MemberId, Vec<String>)>>,
 }
 
 /// Why a message from a peer was rejected.
@@ -132,7 +132,7 @@ impl Peers {
             table: RwLock::default(),
             entries: Mutex::default(),
             watched: RwLock::default(),
-            stranger: tokio::sync::watch::Sender::new(None),
+            unknown_peer: tokio::sync::watch::Sender::new(None),
         }));
         peers.set_members(members);
         peers

@@ -42,7 +42,7 @@ pub struct Files {
     pub disk: Arc<dyn Disk>,
     /// The directory `member/snap`.
     pub dir: PathBuf,
-    /// Its standing decides whether snapshots are sent and accepted.
+    /// Its data status decides whether snapshots are sent and accepted.
     pub database: replica::Database,
     /// Snapshots that are being received.
     pub incoming: Arc<Transfers>,
@@ -109,7 +109,7 @@ impl Peers {
             }
             Err(error) => {
                 if error.contains(replica::UNUSABLE_DATABASE) {
-                    self.0.deps.files.database.doubt();
+                    self.0.deps.files.database.request_comparison();
                 }
                 peer.url_failed(&url);
                 peer.mark_inactive(&error);
@@ -194,7 +194,7 @@ impl Peers {
             Err(SnapshotError::Outdated) => return Err(self.refuse_old(message)),
             Err(SnapshotError::Invalid) => return Err(Rejected::InvalidSnapshot.into()),
         }
-        if !self.0.deps.files.database.standing().accepts_snapshot() {
+        if !self.0.deps.files.database.data_status().accepts_snapshot() {
             return Err(ReceiveError::Save(CopyError::Suspect.to_string()));
         }
         log::info!(

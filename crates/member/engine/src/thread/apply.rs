@@ -263,7 +263,7 @@ impl Apply {
         };
         if let Some(error @ ApplyError::InvalidEntry(_)) = error {
             // If the entry was garbled on its way, the others have executed it.
-            self.applier.database().doubt();
+            self.applier.database().request_comparison();
             log::error!(
                 "skipped a committed entry that no member can execute",
                 "index" = entry.index.0,

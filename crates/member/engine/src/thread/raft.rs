@@ -368,7 +368,7 @@ impl Raft {
                     self.leadership.expect_leader_within(2 * self.election_timeout);
                 }
                 Work::Contradicted(finding) => self.failure.contradict(finding),
-                Work::Loss(loss) => self.failure.record(|past| past.loss = loss),
+                Work::Loss(loss) => self.failure.record(|log_status| log_status.loss = loss),
                 Work::CheckLink(peer) => self.outbox.check_link(peer, self.election_timeout),
                 Work::Send(messages) => self.outbox.send(messages),
                 Work::Persist { job, inline } => match self.log.try_lock().filter(|_| inline) {

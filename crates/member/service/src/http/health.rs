@@ -164,7 +164,7 @@ async fn unhealthy(member: &Arc<Member>, parameters: &Parameters) -> Option<Stri
 }
 
 fn check_data(member: &Member) -> Result<(), String> {
-    match member.database().standing().is_damaged() {
+    match member.database().data_status().is_damaged() {
         true => Err(format!("the data of this member is damaged; {}", member.remedy_for_damage())),
         false => Ok(()),
     }

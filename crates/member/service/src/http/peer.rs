@@ -49,7 +49,7 @@ async fn handle(
         path if path.starts_with("/raft/stream/") => {
             let request = request.map(drop);
             let refusal = open_stream(member, &request, connection).await;
-            member.peers().note_stranger(request.headers());
+            member.peers().note_unknown_peer(request.headers());
             with_stream_headers(member, refusal)
         }
         _ => peer_requests::serve(member, request).await,

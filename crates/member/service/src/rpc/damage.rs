@@ -80,7 +80,7 @@ impl Call {
         self.member.store().check(auth_info.identity(), |permission| permission.read(key, b"")).is_ok()
     }
 
-    /// The standing follows a failed read only after up to a second.
+    /// The data status follows a failed read only after up to a second.
     fn knows_of_damage(&self) -> bool {
         self.member.store().kv().has_met_damage() || self.member.database().is_damaged()
     }

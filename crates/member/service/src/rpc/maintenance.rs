@@ -51,10 +51,10 @@ pub async fn status(call: Call) -> Result<pb::StatusResponse, Status> {
         errors.push(status::NO_LEADER.message.into_owned());
     }
     errors.extend(member.store().alarms().list(pb::AlarmType::None.into()).iter().map(alarm_text));
-    let standing = member.database().standing();
-    errors.extend(standing.is_damaged().then(|| "data is damaged".to_owned()));
-    errors.extend(standing.is_disputed().then(|| "data is disputed".to_owned()));
-    if standing.is_damaged() {
+    let data_status = member.database().data_status();
+    errors.extend(data_status.is_damaged().then(|| "data is damaged".to_owned()));
+    errors.extend(data_status.is_disputed().then(|| "data is disputed".to_owned()));
+    if data_status.is_damaged() {
         let values = member.store().kv().damaged_values();
         let visible = values.iter().filter(|value| call.may_read(&auth_info, &value.key));
         errors.extend(visible.map(store::describe_damaged_value));

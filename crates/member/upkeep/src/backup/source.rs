@@ -29,7 +29,7 @@ pub struct MemberSource<'a> {
     pub tail: wal::Tail,
     /// Number of the request for a comparison that was made when the copy was pinned.
     pub comparison: u64,
-    /// The [`replica::Standing::generation`] of the copy.
+    /// The [`replica::DataStatus::generation`] of the copy.
     pub generation: u64,
     /// A member that has moved may be a copy. A timeline that ends before this index may then be that of its original.
     own_index_min: u64,
@@ -75,15 +75,15 @@ impl Source for MemberSource<'_> {
 
     fn differs(&self) -> bool {
         let alarms = self.engine.store().alarms().list(AlarmType::Corrupt.into());
-        let standing = self.engine.database().standing();
-        let is_needed = standing.condition == replica::Condition::Unreadable
+        let data_status = self.engine.database().data_status();
+        let is_needed = data_status.condition == replica::Condition::Unreadable
             && self.engine.store().members().list.len() == 1;
         alarms.iter().any(|alarm| alarm.member_id == self.engine.id())
-            || (forbids_backup(&standing) && !is_needed)
+            || (forbids_backup(&data_status) && !is_needed)
     }
 
     fn may_copy(&self) -> bool {
-        !self.differs() && !forbids_backup(&self.engine.database().standing())
+        !self.differs() && !forbids_backup(&self.engine.database().data_status())
     }
 
     fn mark(&mut self) -> Result<Mark, Error> {
@@ -155,7 +155,7 @@ impl Source for MemberSource<'_> {
     }
 
     fn pin_copy(&mut self) -> Result<(), Error> {
-        self.generation = self.engine.database().standing().generation;
+        self.generation = self.engine.database().data_status().generation;
         let copy = self.wait(self.engine.pin_copy())?;
         *self.backup.state.copy.lock() = Some((copy, StallTimer::start(STALL_TIMEOUT)));
         self.comparison = self.backup.integrity.request_comparison();
@@ -168,7 +168,7 @@ impl Source for MemberSource<'_> {
         let is_compared = self
             .wait(async { Ok(tokio::time::timeout(COMPARISON_WAIT, compared).await.is_ok()) })
             .unwrap_or(false);
-        (self.engine.database().standing().generation == self.generation).then_some(is_compared)
+        (self.engine.database().data_status().generation == self.generation).then_some(is_compared)
     }
 
     fn copy(&self) -> Option<Arc<SnapshotSource>> {
@@ -188,8 +188,8 @@ impl Source for MemberSource<'_> {
     }
 }
 
-fn forbids_backup(standing: &replica::Standing) -> bool {
-    standing
+fn forbids_backup(data_status: &replica::DataStatus) -> bool {
+    data_status
         .findings()
         .iter()
         .any(|finding| finding.action(replica::Purpose::Backup) == replica::Action::Stop)

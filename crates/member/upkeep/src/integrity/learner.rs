@@ -11,7 +11,7 @@ use engine::peer::rpc_client;
 use logging as log;
 use proto::etcdserverpb::RangeRequest;
 use rand::seq::SliceRandom as _;
-use replica::{Condition, Standing};
+use replica::{Condition, DataStatus};
 use tokio::time::sleep;
 
 use super::Integrity;
@@ -74,7 +74,7 @@ fn next_pause(last: Duration, size_bytes: u64) -> Duration {
 /// Compares once and records the result, if this member is an undamaged learner beside Go voters.
 pub async fn compare(integrity: &Integrity) {
     let engine = &*integrity.engine;
-    let before = engine.database().standing();
+    let before = engine.database().data_status();
     if !engine.is_learner() || before.is_damaged() {
         return;
     }
@@ -181,18 +181,18 @@ fn judge(revision: i64, own: u32, hashes: &[u32], voter_count: usize) -> Outcome
 }
 
 /// Ends the reads and the backup of this member, unless a snapshot has replaced its database since `before`.
-async fn mark_wrong(integrity: &Integrity, before: Standing) {
+async fn mark_wrong(integrity: &Integrity, before: DataStatus) {
     let engine = &integrity.engine;
     let database = engine.database().clone();
-    let after = Standing { condition: Condition::Wrong, ..before.clone() };
-    let saved = engine.background().run(move || database.record_standing(&before, after)).await;
+    let after = DataStatus { condition: Condition::Wrong, ..before.clone() };
+    let saved = engine.background().run(move || database.record_status(&before, after)).await;
     if let Some(Err(error)) = saved {
         log::warning!(
             "failed to save the result of a comparison; check the disk",
             "error" = error.to_string()
         );
     }
-    engine.publish_standing();
+    engine.publish_status();
     integrity.update_metrics();
 }
 

@@ -7,7 +7,7 @@ use engine::Engine;
 use engine::peer::{identity, rpc_client};
 use futures_util::future::join_all;
 use logging as log;
-use replica::{Action, Finding, Origin, Purpose, Rival};
+use replica::{Action, Finding, Origin, OtherCluster, Purpose};
 use tokio::time::sleep;
 
 use super::Integrity;
@@ -21,34 +21,34 @@ const LEARNERS_INTERVAL: Duration = Duration::from_secs(10);
 /// Returns when the lists of other members end this one.
 pub async fn watch(integrity: &Integrity) -> Finding {
     tokio::select! {
-        finding = watch_strangers(integrity) => finding,
+        finding = watch_unknown_peers(integrity) => finding,
         finding = watch_learners(&integrity.engine) => finding,
     }
 }
 
 /// Fails while the cluster to which the last run has yielded has a leader, and lists this member.
-pub async fn ask_last_rival(engine: &Engine) -> Result<(), String> {
-    let Ok(urls) = engine.database().rival_urls() else { return Ok(()) };
-    if engine.database().standing().past.origin == Origin::Founder {
-        let answers = join_all(urls.chunks(1).map(|url| rival_at(engine, url))).await;
-        if answers.iter().flatten().any(|rival| rival.has_leader) {
+pub async fn ask_last_cluster(engine: &Engine) -> Result<(), String> {
+    let Ok(urls) = engine.database().other_cluster_urls() else { return Ok(()) };
+    if engine.database().data_status().log_status.origin == Origin::Founder {
+        let answers = join_all(urls.chunks(1).map(|url| cluster_at(engine, url))).await;
+        if answers.iter().flatten().any(|other| other.has_leader) {
             return Err(Finding::SecondCluster.explain(engine.database().member_name()));
         }
     }
     // If the file stays, the next start asks again.
-    let _ = engine.database().set_rival_urls(&[]);
+    let _ = engine.database().set_other_cluster_urls(&[]);
     Ok(())
 }
 
 /// A request proves nothing, so the caller is called back.
-async fn watch_strangers(integrity: &Integrity) -> Finding {
+async fn watch_unknown_peers(integrity: &Integrity) -> Finding {
     let engine = &*integrity.engine;
     let own_urls = &engine.peers().identity().urls;
     loop {
-        let Some((caller, urls)) = engine.peers().next_stranger().await else { continue };
+        let Some((caller, urls)) = engine.peers().next_unknown_peer().await else { continue };
         let urls = identity::callable(own_urls, urls);
-        while let Some((finding, rival)) = judge(engine, caller.0, &urls).await {
-            let others = rival
+        while let Some((finding, other)) = judge(engine, caller.0, &urls).await {
+            let others = other
                 .members
                 .into_iter()
                 .flat_map(|member| member.peer_urls)
@@ -61,7 +61,7 @@ async fn watch_strangers(integrity: &Integrity) -> Finding {
             );
             if finding.action(Purpose::Serve) == Action::Stop {
                 // Without the file, the next run waits to be called.
-                let _ = engine.database().set_rival_urls(&others);
+                let _ = engine.database().set_other_cluster_urls(&others);
                 return finding;
             }
             integrity.has_conflict.store(true, Ordering::Relaxed);
@@ -73,23 +73,23 @@ async fn watch_strangers(integrity: &Integrity) -> Finding {
     }
 }
 
-async fn judge(engine: &Engine, caller: u64, urls: &[String]) -> Option<(Finding, Rival)> {
-    let rival = rival_at(engine, urls).await?;
+async fn judge(engine: &Engine, caller: u64, urls: &[String]) -> Option<(Finding, OtherCluster)> {
+    let other = cluster_at(engine, urls).await?;
     engine.linearize().await.ok()?;
-    let origin = engine.database().standing().past.origin;
+    let origin = engine.database().data_status().log_status.origin;
     let has_data = engine.store().kv().current_revision() > 1;
-    Some((Finding::of_rival(&rival, caller, &engine.store().members(), origin, has_data)?, rival))
+    Some((Finding::of_other_cluster(&other, caller, &engine.store().members(), origin, has_data)?, other))
 }
 
 /// Returns the cluster at `urls`, if it lists this member.
-async fn rival_at(engine: &Engine, urls: &[String]) -> Option<Rival> {
+async fn cluster_at(engine: &Engine, urls: &[String]) -> Option<OtherCluster> {
     let dialer = engine.peers().dialer();
     // All releases answer this after a linearizable read.
     let has_leader = rpc_client::downgrade_enabled(dialer, urls, TIMEOUT).await.is_ok();
     let cluster = rpc_client::cluster(dialer, urls, TIMEOUT, false, |_| true).await.ok()?;
-    let rival =
-        Rival { has_same_id: cluster.id == engine.cluster_id(), has_leader, members: cluster.members };
-    rival.lists(engine.id(), &engine.peers().identity().urls).then_some(rival)
+    let other =
+        OtherCluster { has_same_id: cluster.id == engine.cluster_id(), has_leader, members: cluster.members };
+    other.lists(engine.id(), &engine.peers().identity().urls).then_some(other)
 }
 
 async fn watch_learners(engine: &Engine) -> Finding {
@@ -103,7 +103,7 @@ async fn watch_learners(engine: &Engine) -> Finding {
                 && engine.linearize().await.is_ok()
                 && let Some(finding) = Finding::of_learners(&engine.store().members(), &lists)
             {
-                engine.failure().record(|past| past.has_false_members = true);
+                engine.failure().record(|log_status| log_status.has_false_members = true);
                 return finding;
             }
         }

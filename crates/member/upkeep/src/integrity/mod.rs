@@ -158,20 +158,20 @@ impl Integrity {
     }
 
     fn update_metrics(&self) {
-        let standing = self.engine.database().standing();
+        let data_status = self.engine.database().data_status();
         let has_conflict = self.has_conflict.load(Ordering::Relaxed);
-        self.metrics.balsa_data_contradicted.set_bool(has_conflict || standing.past.loss.is_some());
-        self.metrics.balsa_data_damaged.set_bool(standing.is_damaged());
-        self.metrics.balsa_data_disputed.set_bool(standing.is_disputed());
+        self.metrics.balsa_data_contradicted.set_bool(has_conflict || data_status.log_status.loss.is_some());
+        self.metrics.balsa_data_damaged.set_bool(data_status.is_damaged());
+        self.metrics.balsa_data_disputed.set_bool(data_status.is_disputed());
     }
 
     /// Pins the state at `index` for a comparison that `member` runs.
     async fn pin_for(&self, member: u64, index: Index, with_copy: bool) -> PinResponse {
         self.release(member);
-        if with_copy && self.engine.database().standing().opponents.contains_key(&member) {
+        if with_copy && self.engine.database().data_status().opponents.contains_key(&member) {
             let database = self.engine.database().clone();
-            // The comparison reports an error, and publishes the new standing.
-            let _ = self.engine.background().run(move || database.record_concession(member)).await;
+            // The comparison reports an error, and publishes the new data status.
+            let _ = self.engine.background().run(move || database.end_dispute(member)).await;
             self.request_comparison();
         }
         let (sender, receiver) = oneshot::channel();
@@ -213,7 +213,8 @@ impl Integrity {
         });
         let digest = hashed.await?;
         *self.digested.lock() = matches!(digest, Ok(Some(_))).then_some(index);
-        if digest.is_err() && member != self.engine.id() && !self.engine.database().standing().is_damaged() {
+        if digest.is_err() && member != self.engine.id() && !self.engine.database().data_status().is_damaged()
+        {
             self.request_comparison();
         }
         digest.map_err(|error| error.to_string()).transpose()
@@ -255,7 +256,7 @@ impl Integrity {
         let hashes = self.engine.store().kv().compaction_hashes().into_iter();
         Status {
             id: self.engine.id(),
-            standing: Some(self.engine.database().standing()),
+            data_status: Some(self.engine.database().data_status()),
             claims_turn: self.claims_turn.load(Ordering::SeqCst),
             applied: self.engine.store().applied_index(),
             size_bytes: self.engine.store().size_bytes(),
@@ -269,7 +270,7 @@ impl Integrity {
 impl Feature for Integrity {
     fn check(&self) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async {
-            members::ask_last_rival(&self.engine).await?;
+            members::ask_last_cluster(&self.engine).await?;
             if !self.engine.config().features.initial_corrupt_check {
                 return Ok(());
             }
@@ -306,9 +307,9 @@ impl Feature for Integrity {
     }
 
     fn problem(&self) -> Option<String> {
-        let past = self.engine.database().standing().past;
+        let log_status = self.engine.database().data_status().log_status;
         let name = self.engine.database().member_name();
-        if past.loss.is_some() {
+        if log_status.loss.is_some() {
             return Some(format!("LOST ENTRIES: {}", replica::Finding::LostEntries.explain(name)));
         }
         self.has_conflict
@@ -318,9 +319,9 @@ impl Feature for Integrity {
 
     fn health(&self) -> Option<String> {
         let (index, is_intact) = (*self.compared.lock()).unzip();
-        let state = match self.engine.database().standing() {
-            standing if standing.is_damaged() => DataState::Damaged,
-            standing if standing.is_disputed() => DataState::Disputed,
+        let state = match self.engine.database().data_status() {
+            data_status if data_status.is_damaged() => DataState::Damaged,
+            data_status if data_status.is_disputed() => DataState::Disputed,
             _ if is_intact == Some(true) => DataState::Intact,
             _ => DataState::Unknown,
         };

@@ -7,13 +7,13 @@ use http::{Response, StatusCode};
 use raft::Index;
 
 use super::Integrity;
-use super::survey::WEIGHS_STANDING;
+use super::survey::WEIGHS_STATUS;
 
 /// Serves a request of the member `from`. `path` follows the common prefix.
 pub async fn serve(integrity: &Integrity, from: u64, path: &str, query: Option<&str>) -> Response<Body> {
     let (action, index) = path.split_once('/').unwrap_or((path, ""));
-    let standing = integrity.engine.database().standing();
-    let weighs_standing = query == Some(WEIGHS_STANDING);
+    let data_status = integrity.engine.database().data_status();
+    let weighs_status = query == Some(WEIGHS_STATUS);
     let response = match (action, index.parse().map(Index)) {
         ("status", _) => json(&integrity.status()),
         ("pin", Ok(index)) => json(&integrity.pin_for(from, index, false).await),
@@ -23,8 +23,8 @@ pub async fn serve(integrity: &Integrity, from: u64, path: &str, query: Option<&
             integrity.accept_confirmation(index);
             json(&())
         }
-        ("digest", _) if !weighs_standing && (standing.is_suspect() || standing.is_copy) => None,
-        ("copy", _) if standing.is_suspect() => None,
+        ("digest", _) if !weighs_status && (data_status.is_suspect() || data_status.is_copy) => None,
+        ("copy", _) if data_status.is_suspect() => None,
         ("digest", Ok(index)) => {
             integrity.digest_for(from, index).await.and_then(|digest| json(&digest.ok()?))
         }

@@ -12,7 +12,7 @@ use grpc::response_body::Body;
 use http::{Request, StatusCode};
 use hyper::body::Incoming;
 use raft::Index;
-use replica::{Comparison, Rendezvous, Roll, Standing};
+use replica::{Comparison, DataStatus, Rendezvous, Roster};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -21,7 +21,7 @@ use super::Integrity;
 /// Prefix of all paths. The number identifies the definition of [`store::Digest`].
 pub const PREFIX: &str = "/balsa/data/1/";
 /// Query of all requests. A sender without it takes every digest for that of a witness.
-pub const WEIGHS_STANDING: &str = "standing";
+pub const WEIGHS_STATUS: &str = "standing";
 /// Time for which a member waits for an entry that is not committed yet.
 pub const ENTRY_WAIT: Duration = Duration::from_secs(1);
 /// Time for which a member then waits until it has applied the committed entries.
@@ -51,7 +51,8 @@ pub struct Status {
     /// For the revision of each recent compaction, the previous compact revision and the hash.
     pub compactions: BTreeMap<i64, (i64, u32)>,
     /// `None` if the member's release does not keep one.
-    pub standing: Option<Standing>,
+    #[serde(rename = "standing")]
+    pub data_status: Option<DataStatus>,
     /// Whether the member is about to stop for a repair.
     #[serde(default)]
     pub claims_turn: bool,
@@ -121,35 +122,38 @@ impl<'a> Survey<'a> {
         self.statuses().map(|status| status.size_bytes).max().unwrap_or(0)
     }
 
-    /// Returns the roll of all members. Without the status `own`, this member is stopped for a repair.
-    pub fn roll(&self, own: Option<&Status>) -> Roll {
-        let mut roll = Roll::default();
+    /// Returns the roster of all members. Without the status `own`, this member is stopped for a repair.
+    pub fn roster(&self, own: Option<&Status>) -> Roster {
+        let mut roster = Roster::default();
         if own.is_none() {
-            roll.add(
+            roster.add(
                 self.identity.id.0,
-                Standing { condition: replica::Condition::Wrong, ..Standing::default() },
+                DataStatus { condition: replica::Condition::Wrong, ..DataStatus::default() },
                 [],
             );
         }
-        // A member without a standing counts as a witness of the same history.
-        let history =
-            own.into_iter().chain(self.statuses()).find_map(|status| status.standing.as_ref()?.history);
+        // A member without a data status counts as a witness of the same history.
+        let first_request = own
+            .into_iter()
+            .chain(self.statuses())
+            .find_map(|status| status.data_status.as_ref()?.first_request);
         for status in self.statuses().chain(own) {
-            let standing = status.standing.clone().unwrap_or(Standing { history, ..Standing::default() });
-            roll.add_removed(status.removed.iter().copied());
-            roll.add(status.id, standing, &status.members);
+            let data_status =
+                status.data_status.clone().unwrap_or(DataStatus { first_request, ..DataStatus::default() });
+            roster.add_removed(status.removed.iter().copied());
+            roster.add(status.id, data_status, &status.members);
         }
-        roll
+        roster
     }
 
     /// Lets the members hash their state at one index. Nobody hashes unless enough of them for a quorum reach that
     /// index. Without `local`, the others keep their databases ready for [`Survey::copy`].
     pub async fn compare(&self, local: Option<&Integrity>) -> Comparison {
         let own = local.map(Integrity::status);
-        let mut roll = self.roll(own.as_ref());
+        let mut roster = self.roster(own.as_ref());
         let highest = |value: fn(&Status) -> u64| self.statuses().chain(&own).map(value).max().unwrap_or(0);
-        let Some(index) = self.pin(local, highest(|status| status.applied), &roll).await else {
-            return Comparison::new(Index(0), roll);
+        let Some(index) = self.pin(local, highest(|status| status.applied), &roster).await else {
+            return Comparison::new(Index(0), roster);
         };
         let (path, timeout) =
             (format!("digest/{index}"), digest_timeout(highest(|status| status.size_bytes)));
@@ -159,16 +163,16 @@ impl<'a> Survey<'a> {
         // A member may have installed a snapshot since its first status.
         let statuses = self.call_all::<Status>("status", TIMEOUT).await;
         digests.retain(|id, _| statuses.contains_key(id));
-        for (id, Status { standing, members, .. }) in statuses {
-            standing.into_iter().for_each(|standing| roll.add(id, standing, &members));
+        for (id, Status { data_status, members, .. }) in statuses {
+            data_status.into_iter().for_each(|data_status| roster.add(id, data_status, &members));
         }
-        let mut comparison = Comparison::new(index, roll);
+        let mut comparison = Comparison::new(index, roster);
         digests.into_iter().for_each(|(id, digest)| comparison.add(id, Ok(digest)));
         own.into_iter().for_each(|digest| comparison.add(self.identity.id.0, digest));
         comparison
     }
 
-    /// Asks the members to compare whose standing `comparison` has shown to be outdated, and tells the others that they
+    /// Asks the members to compare whose data status `comparison` has shown to be outdated, and tells the others that they
     /// need not.
     pub async fn alert(&self, comparison: &Comparison) {
         let unaware: Vec<_> = comparison.unaware_members().filter_map(|id| self.peers.get(&id)).collect();
@@ -179,8 +183,8 @@ impl<'a> Survey<'a> {
     }
 
     /// Returns an index at which enough members for a quorum have pinned their state.
-    async fn pin(&self, local: Option<&Integrity>, mut newest: u64, roll: &Roll) -> Option<Index> {
-        let (quorum, may_lag) = (roll.quorum(), roll.needs_digests(self.identity.id.0));
+    async fn pin(&self, local: Option<&Integrity>, mut newest: u64, roster: &Roster) -> Option<Index> {
+        let (quorum, may_lag) = (roster.quorum(), roster.needs_digests(self.identity.id.0));
         if self.peers.is_empty() || self.peers.len() + usize::from(local.is_some()) < quorum {
             return None;
         }
@@ -235,7 +239,7 @@ impl<'a> Survey<'a> {
     }
 
     fn request<B>(&self, path: &str, body: B) -> Option<Request<B>> {
-        let mut request = Request::post(format!("{PREFIX}{path}?{WEIGHS_STANDING}")).body(body).ok()?;
+        let mut request = Request::post(format!("{PREFIX}{path}?{WEIGHS_STATUS}")).body(body).ok()?;
         self.identity.add_headers(request.headers_mut());
         Some(request)
     }

@@ -18,7 +18,7 @@ pub async fn run(integrity: &Integrity) {
     let engine = &integrity.engine;
     let last_repair_s = engine.database().last_repair_s().unwrap_or(0);
     integrity.metrics.balsa_data_last_repair_timestamp_seconds.set(last_repair_s as f64);
-    if engine.database().standing().is_damaged() {
+    if engine.database().data_status().is_damaged() {
         log::error!(
             "the data of this member is marked as damaged; repair or replace the member, or \
              restore a backup. If the cause is gone, delete the marker",
@@ -64,22 +64,22 @@ async fn compare_after_alarms(integrity: &Integrity) {
 async fn notice_damage(integrity: &Integrity) {
     let (engine, database) = (&integrity.engine, integrity.engine.database().clone());
     let damage = engine.store().kv().peek_damage();
-    let met = damage.as_ref().filter(|_| !database.standing().is_damaged());
-    let is_doubted = database.take_doubt();
+    let met = damage.as_ref().filter(|_| !database.data_status().is_damaged());
+    let needs_comparison = database.take_comparison_request();
     record_loss(integrity, damage.as_ref()).await;
     if let Some(error) = met {
         log_damage(integrity, &error.to_string());
         // The comparison reports an error.
         let _ = engine.background().run(move || database.mark_unreadable()).await;
-        engine.publish_standing();
+        engine.publish_status();
     }
-    // Until the standing has the damage, only the store's note keeps writes from running into it.
+    // Until the data status has the damage, only the store's note keeps writes from running into it.
     if damage.is_some() {
         let latest = engine.store().kv().take_damage();
         record_loss(integrity, latest.as_ref()).await;
     }
     integrity.update_metrics();
-    if is_doubted || met.is_some() {
+    if needs_comparison || met.is_some() {
         integrity.request_comparison();
     }
 }
@@ -87,7 +87,7 @@ async fn notice_damage(integrity: &Integrity) {
 /// Saves that a record is lost, if that is the `damage`. No check could find it again after a restart.
 async fn record_loss(integrity: &Integrity, damage: Option<&mvcc::Error>) {
     let database = integrity.engine.database().clone();
-    if damage.is_some_and(mvcc::Error::is_lost_record) && !database.standing().lacks_records {
+    if damage.is_some_and(mvcc::Error::is_lost_record) && !database.data_status().lacks_records {
         // The comparison reports an error.
         let _ = integrity.engine.background().run(move || database.mark_incomplete()).await;
     }
@@ -112,7 +112,7 @@ async fn follow_until_repair(integrity: &Integrity, mut schedule: Schedule) {
         if integrity.is_confirmed.swap(false, Ordering::Relaxed) {
             schedule.confirmed(now_ms(), engine.store().size_in_use_bytes());
         }
-        match schedule.next(now_ms(), &engine.database().standing()) {
+        match schedule.next(now_ms(), &engine.database().data_status()) {
             Some(Duty::Compare) => {
                 let comparison = compare(integrity, schedule.must_read(now_ms())).await;
                 schedule.compared(now_ms(), &comparison, engine.store().size_in_use_bytes());
@@ -128,9 +128,9 @@ async fn follow_until_repair(integrity: &Integrity, mut schedule: Schedule) {
             Some(Duty::Survey) => {
                 let database = engine.database().clone();
                 // The next comparison reports an error.
-                let _ = engine.background().run(move || database.load_standing()).await;
-                engine.publish_standing();
-                schedule.surveyed(&integrity.survey().await.roll(Some(&integrity.status())));
+                let _ = engine.background().run(move || database.load_status()).await;
+                engine.publish_status();
+                schedule.surveyed(&integrity.survey().await.roster(Some(&integrity.status())));
             }
             Some(Duty::Repair) => match prepare_repair(integrity).await {
                 Ok(()) => return,
@@ -166,25 +166,24 @@ pub(super) async fn settle_difference(integrity: &Integrity) -> bool {
 async fn compare(integrity: &Integrity, must_read: bool) -> Comparison {
     let engine = &integrity.engine;
     let (survey, database) = (integrity.survey().await, engine.database().clone());
-    let before = database.standing();
+    let before = database.data_status();
     let mut comparison = survey.compare(Some(integrity)).await;
     if must_read
         && !comparison.has_digest(engine.id())
         && let Some(digest) = integrity.digest_alone().await
     {
-        comparison = Comparison::alone(comparison.roll().clone(), engine.id(), digest);
+        comparison = Comparison::alone(comparison.roster().clone(), engine.id(), digest);
     }
     let damage = engine.store().kv().peek_damage();
     record_loss(integrity, damage.as_ref()).await;
-    let after = comparison.standing_after(engine.id());
-    if let Some(Err(error)) = engine.background().run(move || database.record_standing(&before, after)).await
-    {
+    let after = comparison.status_after(engine.id());
+    if let Some(Err(error)) = engine.background().run(move || database.record_status(&before, after)).await {
         log::warning!(
             "failed to save the result of a comparison; check the disk",
             "error" = error.to_string()
         );
     }
-    engine.publish_standing();
+    engine.publish_status();
     integrity.update_metrics();
     if comparison.has_digest(engine.id()) {
         report(integrity, &comparison);
@@ -197,7 +196,7 @@ async fn compare(integrity: &Integrity, must_read: bool) -> Comparison {
 async fn prepare_repair(integrity: &Integrity) -> Result<(), String> {
     let engine = &integrity.engine;
     let before = integrity.survey().await;
-    if !before.roll(Some(&integrity.status())).can_spare(engine.id()) {
+    if !before.roster(Some(&integrity.status())).can_spare(engine.id()) {
         let advice = "start all members. With two voters, remove this one and add a new one";
         return Err(format!("the others are no quorum without this member; {advice}"));
     }
@@ -207,7 +206,7 @@ async fn prepare_repair(integrity: &Integrity) -> Result<(), String> {
     // Each member claims the turn before it looks, so of two that do so at once, at least one sees the other.
     integrity.claims_turn.store(true, Ordering::SeqCst);
     let survey = integrity.survey().await;
-    let has_turn = survey.roll(Some(&integrity.status())).can_spare(engine.id())
+    let has_turn = survey.roster(Some(&integrity.status())).can_spare(engine.id())
         && !survey.statuses().any(|status| status.claims_turn);
     integrity.claims_turn.store(has_turn, Ordering::SeqCst);
     has_turn.then_some(()).ok_or_else(|| "another member is down or repairs itself; start all members".into())
@@ -224,7 +223,7 @@ async fn check_compactions(integrity: &Integrity) {
         if compacted == before {
             continue;
         }
-        if engine.database().standing().condition == replica::Condition::Unreadable {
+        if engine.database().data_status().condition == replica::Condition::Unreadable {
             // The compaction may have deleted the damage. The check reads the file, so it must follow the commit.
             let _ = engine.flush().await;
             integrity.request_comparison();

@@ -1,7 +1,7 @@
 //! While a part of the database is unreadable, finds out which keys that costs, and whether clients have a better member.
 
 use futures_util::future::join_all;
-use replica::{Condition, Standing};
+use replica::{Condition, DataStatus};
 use tokio::time::sleep;
 
 use super::{Integrity, POLL};
@@ -12,7 +12,7 @@ pub async fn run(integrity: &Integrity) {
 }
 
 fn is_unreadable(integrity: &Integrity) -> bool {
-    integrity.engine.database().standing().condition == Condition::Unreadable
+    integrity.engine.database().data_status().condition == Condition::Unreadable
 }
 
 /// Logs each damaged value once. Searches the database when damage appears, and again after each compaction.
@@ -59,7 +59,7 @@ async fn finds_intact_voter(integrity: &Integrity) -> bool {
     let mut silent = Vec::new();
     for voter in members.list.values().filter(|member| !member.is_learner && member.id != engine.id()) {
         match survey.statuses().find(|status| status.id == voter.id) {
-            Some(status) if status.standing.as_ref().is_some_and(Standing::is_damaged) => {}
+            Some(status) if status.data_status.as_ref().is_some_and(DataStatus::is_damaged) => {}
             Some(_) => return true,
             None => silent.push(survey.is_go_etcd(&voter.peer_urls)),
         }

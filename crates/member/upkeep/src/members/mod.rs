@@ -253,7 +253,7 @@ impl Members {
     async fn report(&self) -> Result<Report, Status> {
         let engine = &self.engine;
         let status = engine.node_status().await?;
-        let standing = engine.database().standing();
+        let data_status = engine.database().data_status();
         let leader = engine.leadership().soft_state().leader.0;
         let running = Running {
             cluster: engine.cluster_id(),
@@ -261,7 +261,7 @@ impl Members {
             leader,
             applied: engine.applied().index(),
             log_end: (status.last_term.0, status.last_index.0),
-            data: match (standing.is_damaged(), standing.is_disputed()) {
+            data: match (data_status.is_damaged(), data_status.is_disputed()) {
                 (true, _) => Data::Damaged,
                 (false, true) => Data::Disputed,
                 (false, false) => Data::Sound,
@@ -271,7 +271,7 @@ impl Members {
             members: engine.store().members().list.values().cloned().collect(),
             beginning: Beginning {
                 origin: engine.peers().identity().origin.clone(),
-                first_request: standing.history,
+                first_request: data_status.first_request,
             },
             terms: status.terms.iter().map(|(term, first_index)| (term.0, first_index.0)).collect(),
         };

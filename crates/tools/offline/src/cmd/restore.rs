@@ -223,7 +223,7 @@ fn report(event: Event<'_>, options: &Options, bar: &mut Option<Progress>) {
         Event::Copied { bytes } => bar.iter().for_each(|bar| bar.add(bytes)),
         Event::CheckStarted { total_bytes } => *bar = Some(file::scan("checking pages", total_bytes)),
         Event::CopyFinished | Event::CheckFinished => *bar = None,
-        Event::Doubt { text } => {
+        Event::Warning { text } => {
             let warning = "the restored data may lack the last writes; for Kubernetes, use --bump-revision and --mark-compacted";
             let dir = options.snapshot.parent().unwrap_or(&options.snapshot).with_file_name("wal");
             log::warn(

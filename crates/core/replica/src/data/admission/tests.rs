@@ -3,7 +3,7 @@
 use raft::{ConfChange, ConfChangeKind, ConfState, EntryKind, Index};
 
 use super::*;
-use crate::{Finding, Origin, Rival};
+use crate::{Finding, Origin, OtherCluster};
 
 fn members(voters: &[u64], learners: &[u64]) -> Members {
     let member = |&id: &u64| {
@@ -97,17 +97,17 @@ fn lists_of_others_ban_a_member_only_with_proof() {
     let list = |voters, learners| Vec::from_iter(members(voters, learners).list.into_values());
     let (alone, all) = (members(&[1], &[]), list(&[1, 2, 3], &[]));
     let judge = |has_same_id, own: &Members, origin, has_data| {
-        Finding::of_rival(
-            &Rival { has_same_id, has_leader: true, members: all.clone() },
+        Finding::of_other_cluster(
+            &OtherCluster { has_same_id, has_leader: true, members: all.clone() },
             2,
             own,
             origin,
             has_data,
         )
     };
-    let leaderless = Rival { has_same_id: true, has_leader: false, members: all.clone() };
+    let leaderless = OtherCluster { has_same_id: true, has_leader: false, members: all.clone() };
     for (origin, expected) in [(Origin::Founder, Some(Finding::Conflict)), (Origin::Other, None)] {
-        assert_eq!(Finding::of_rival(&leaderless, 2, &alone, origin, false), expected);
+        assert_eq!(Finding::of_other_cluster(&leaderless, 2, &alone, origin, false), expected);
     }
     assert_eq!(judge(true, &alone, Origin::Founder, true), Some(Finding::SecondCluster));
     assert_eq!(judge(false, &alone, Origin::Founder, false), Some(Finding::SecondCluster));

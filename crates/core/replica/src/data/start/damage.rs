@@ -37,15 +37,17 @@ impl super::DataDir {
             _ => return error,
         };
         let salvage = self.salvage_command();
-        kind(match wal::Wreck::read(&*self.log.disk, &self.log.dir).ok().and_then(|log| log.voter_count()) {
-            Some(1) => format!(
-                "{error}; this is the only voter, so run '{salvage} --in-place', which keeps the old files"
-            ),
-            _ => format!(
-                "{error}; if a quorum of the other members is intact, {with_others}. Otherwise run '{salvage} --dry-run' to see \
+        kind(
+            match wal::LogScan::read(&*self.log.disk, &self.log.dir).ok().and_then(|log| log.voter_count()) {
+                Some(1) => format!(
+                    "{error}; this is the only voter, so run '{salvage} --in-place', which keeps the old files"
+                ),
+                _ => format!(
+                    "{error}; if a quorum of the other members is intact, {with_others}. Otherwise run '{salvage} --dry-run' to see \
                  what these files still have, and compare that with 'etcdctl diagnostic'"
-            ),
-        })
+                ),
+            },
+        )
     }
 
     /// Returns the command that salvages these files, without its mode.

@@ -49,7 +49,7 @@ impl Database {
 
     /// Returns whether an earlier process has found damage, and has left no copy that a start would install.
     pub fn needs_copy(&self) -> bool {
-        self.load_standing().is_ok_and(|standing| standing.is_damaged())
+        self.load_status().is_ok_and(|data_status| data_status.is_damaged())
             && self.times(REPAIRED).is_ok_and(|copies| copies.is_empty())
     }
 
@@ -210,7 +210,7 @@ impl Repair<'_> {
         for time_s in database.times(DAMAGED)?.into_iter().rev().skip(REPAIRS_MAX) {
             database.synced(disk.remove(&database.timed_path(DAMAGED, time_s)))?;
         }
-        // The old file is put aside, so its standing can end before the last step.
+        // The old file is put aside, so its data status can end before the last step.
         database.replace_with_copy(|| Ok(())).map_err(|error| database.disk_error(error))?;
         database.synced(disk.rename(&database.timed_path(REPAIRED, self.time_s), &database.path()))?;
         Ok(kept)

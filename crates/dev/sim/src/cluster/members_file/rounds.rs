@@ -185,7 +185,7 @@ impl World {
 
     /// Asks the listed hosts and the `further` ones for their reports.
     pub(super) fn ask(&mut self, host: u64, further: &BTreeSet<u64>) -> (Answers, Truth) {
-        let is_sound = |process: &Process| !process.applier.database().standing().is_suspect();
+        let is_sound = |process: &Process| !process.applier.database().data_status().is_suspect();
         let mut answers = Answers::default();
         let mut truth = Truth { listed: self.fleet.hosts[&host].file.hosts.clone(), ..Truth::default() };
         for asked in &truth.listed | further {
@@ -213,14 +213,14 @@ impl World {
 
         let raft = process.node().raft();
         let members = process.store().members();
-        let standing = process.applier.database().standing();
+        let data_status = process.applier.database().data_status();
         let running = Running {
             cluster: CLUSTER,
             id: own.id,
             leader: raft.soft_state().leader.0,
             applied: process.applier.index().0,
             log_end: (raft.term_at(raft.last_index()).unwrap_or_default().0, raft.last_index().0),
-            data: match (standing.is_damaged(), standing.is_disputed()) {
+            data: match (data_status.is_damaged(), data_status.is_disputed()) {
                 (true, _) => Data::Damaged,
                 (false, true) => Data::Disputed,
                 (false, false) => Data::Sound,
@@ -230,7 +230,7 @@ impl World {
             members: members.list.values().cloned().collect(),
             beginning: Beginning {
                 origin: self.began_empty(own.id).then(|| wal::origin::EMPTY.into()),
-                first_request: standing.history,
+                first_request: data_status.first_request,
             },
             terms: raft.terms().iter().map(|(term, first_index)| (term.0, first_index.0)).collect(),
         };

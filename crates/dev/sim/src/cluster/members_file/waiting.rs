@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use lifecycle::wait::{Action, Files, NewCluster, Objection, Situation, Waiter};
+use lifecycle::wait::{Action, Blocker, Files, NewCluster, Situation, Waiter};
 use membership::{History, Listed};
 use replica::Finding;
 
@@ -52,9 +52,9 @@ impl World {
         // A power loss that is scheduled must not fail these reads.
         let disk = self.members[&id].disk.copy_after_crash(id);
         let database = boot::database(&disk);
-        let mut history = History::of_log(&wal::Wreck::read(&disk, WAL_DIR.as_ref()).unwrap_or_default());
+        let mut history = History::of_log(&wal::LogScan::read(&disk, WAL_DIR.as_ref()).unwrap_or_default());
         history.beginning.origin = database.origin(WAL_DIR.as_ref());
-        history.beginning.first_request = database.stored_history();
+        history.beginning.first_request = database.stored_first_request();
         if fault == Finding::DamagedLog
             && let Ok(Ok(stored)) = database.open().map(|backend| store::Inspection::of(&backend))
         {
@@ -86,7 +86,7 @@ impl World {
             // `--initial-cluster-state=existing` is set only where nothing else can prevent a second cluster.
             if self.ledger.leader_count() > 0 && others.iter().all(|other| !self.fleet.hosts[other].has_data)
             {
-                situation.objection = Some(Objection::Lasting("the cluster exists".into()));
+                situation.blocker = Some(Blocker::Lasting("the cluster exists".into()));
             }
         }
         situation

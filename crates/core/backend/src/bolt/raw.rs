@@ -17,7 +17,7 @@ const SECTOR_BYTES: usize = 512;
 const SCAN_BYTES: u64 = 1 << 20;
 
 /// A file that may have been a bolt file.
-pub struct Wreck {
+pub struct RawFile {
     file: Arc<dyn File>,
     page_bytes: u64,
     pages: u64,
@@ -107,11 +107,12 @@ pub type Hole = (Vec<u8>, Option<Vec<u8>>);
 /// Receives records.
 pub type Visitor<'a> = &'a mut dyn FnMut(Record<'_>);
 
-impl Wreck {
+impl RawFile {
     /// Finds the size of the pages, without the meta pages if necessary.
-    pub fn new(file: Arc<dyn File>) -> Wreck {
+    pub fn new(file: Arc<dyn File>) -> RawFile {
         let len = file.len().unwrap_or(0);
-        let with_pages = |page_bytes: u64| Wreck { file: file.clone(), page_bytes, pages: len / page_bytes };
+        let with_pages =
+            |page_bytes: u64| RawFile { file: file.clone(), page_bytes, pages: len / page_bytes };
         let nodes = |bytes: &u64| (2..1000).filter_map(|id| with_pages(*bytes).node(id)).count();
         let stored = Meta::read(&*file, "".as_ref()).ok().map(|meta| meta.page_size.into());
         with_pages(

@@ -71,7 +71,7 @@ pub enum Origin {
 
 /// What is known about the log of a member. A copy of another database changes nothing of it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Past {
+pub struct LogStatus {
     /// How the log has begun.
     pub origin: Origin,
     /// The acknowledged entries that it lacks.
@@ -83,7 +83,7 @@ pub struct Past {
 /// How far the files of a member can be trusted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Standing {
+pub struct DataStatus {
     /// The known damage of the database.
     #[serde(flatten)]
     pub condition: Condition,
@@ -93,13 +93,14 @@ pub struct Standing {
     pub lacks_records: bool,
     /// Not told to other members.
     #[serde(skip)]
-    pub past: Past,
+    pub log_status: LogStatus,
     /// The members that have other data, while it is not known who is right, each with the generation of that data.
     pub opponents: BTreeMap<u64, u64>,
     /// Whether the database came from another member, and has not been confirmed independently since.
     pub is_copy: bool,
     /// Hash of the first request in the log. It tells apart clusters that were started with the same ids.
-    pub history: Option<u64>,
+    #[serde(rename = "history")]
+    pub first_request: Option<u64>,
     /// Whether witnesses outside of this member's dispute have the data too. Not saved.
     #[serde(skip)]
     pub is_outvoted: bool,
@@ -107,7 +108,7 @@ pub struct Standing {
     pub generation: u64,
 }
 
-impl Standing {
+impl DataStatus {
     /// Returns whether the data is known to be wrong, so that clients must get none of it.
     pub fn is_wrong(&self) -> bool {
         self.condition == Condition::Wrong
@@ -124,8 +125,8 @@ impl Standing {
             (Finding::Unreadable, self.condition == Condition::Unreadable),
             (Finding::Wrong, self.is_wrong()),
             (Finding::Disputed, self.is_disputed()),
-            (Finding::LostEntries, self.past.loss.is_some()),
-            (Finding::FalseMembers, self.past.has_false_members),
+            (Finding::LostEntries, self.log_status.loss.is_some()),
+            (Finding::FalseMembers, self.log_status.has_false_members),
         ];
         all.into_iter().filter_map(|(finding, holds)| holds.then_some(finding)).collect()
     }
@@ -146,9 +147,9 @@ impl Standing {
         !self.is_damaged() && !self.opponents.is_empty()
     }
 
-    /// Fails if another member's [`Standing::history`] is known to differ from this one.
-    pub fn admit_history(&self, other: Option<u64>) -> Result<(), Finding> {
-        match self.history.zip(other) {
+    /// Fails if another member's [`DataStatus::first_request`] is known to differ from this one.
+    pub fn admit_first_request(&self, other: Option<u64>) -> Result<(), Finding> {
+        match self.first_request.zip(other) {
             Some((own, other)) if own != other => Err(Finding::OtherBeginning),
             _ => Ok(()),
         }
@@ -168,19 +169,19 @@ impl Standing {
     }
 }
 
-/// The standing that all clones of a [`Database`] share.
+/// The data status that all clones of a [`Database`] share.
 #[derive(Default)]
-pub(crate) struct SharedStanding {
+pub(crate) struct SharedStatus {
     /// Never locked during disk access.
-    current: Mutex<Standing>,
+    current: Mutex<DataStatus>,
     /// Whether the marker existed after the last update, or `None` before the first. Locked during an update.
     had_marker: Mutex<Option<bool>>,
-    /// [`Standing::is_wrong`], for each request.
+    /// [`DataStatus::is_wrong`], for each request.
     is_wrong: AtomicBool,
-    /// [`Standing::is_damaged`], for each txn and list.
+    /// [`DataStatus::is_damaged`], for each txn and list.
     is_damaged: AtomicBool,
-    /// See [`Database::doubt`].
-    is_doubted: AtomicBool,
+    /// See [`Database::request_comparison`].
+    needs_comparison: AtomicBool,
 }
 
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -188,66 +189,67 @@ pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Database {
-    /// Returns the standing after the last load or update. Does not block.
-    pub fn standing(&self) -> Standing {
-        lock(&self.standing.current).clone()
+    /// Returns the data status after the last load or update. Does not block.
+    pub fn data_status(&self) -> DataStatus {
+        lock(&self.data_status.current).clone()
     }
 
-    /// Returns [`Standing::is_wrong`] without a lock.
+    /// Returns [`DataStatus::is_wrong`] without a lock.
     #[inline]
     pub fn is_wrong(&self) -> bool {
-        self.standing.is_wrong.load(Ordering::Acquire)
+        self.data_status.is_wrong.load(Ordering::Acquire)
     }
 
-    /// Returns [`Standing::is_damaged`] without a lock.
+    /// Returns [`DataStatus::is_damaged`] without a lock.
     #[inline]
     pub fn is_damaged(&self) -> bool {
-        self.standing.is_damaged.load(Ordering::Acquire)
+        self.data_status.is_damaged.load(Ordering::Acquire)
     }
 
     /// Asks for a comparison, because something has happened that damage would explain. Does not block.
-    pub fn doubt(&self) {
-        self.standing.is_doubted.store(true, Ordering::Release);
+    pub fn request_comparison(&self) {
+        self.data_status.needs_comparison.store(true, Ordering::Release);
     }
 
-    /// Returns whether [`Database::doubt`] was called since the last call.
-    pub fn take_doubt(&self) -> bool {
-        self.standing.is_doubted.swap(false, Ordering::AcqRel)
+    /// Returns whether [`Database::request_comparison`] was called since the last call.
+    pub fn take_comparison_request(&self) -> bool {
+        self.data_status.needs_comparison.swap(false, Ordering::AcqRel)
     }
 
-    /// Reads the standing. Later calls notice a marker that the operator has created or deleted, and repeat a failed
+    /// Reads the data status. Later calls notice a marker that the operator has created or deleted, and repeat a failed
     /// save.
-    pub fn load_standing(&self) -> io::Result<Standing> {
-        self.update_standing(|_| ()).map(|()| self.standing())
+    pub fn load_status(&self) -> io::Result<DataStatus> {
+        self.update_status(|_| ()).map(|()| self.data_status())
     }
 
     /// Records that the data is wrong.
     pub fn mark_damaged(&self) -> io::Result<()> {
-        self.update_standing(|standing| standing.condition = Condition::Wrong)
+        self.update_status(|data_status| data_status.condition = Condition::Wrong)
     }
 
     /// Records that a part of the database cannot be read.
     pub fn mark_unreadable(&self) -> io::Result<()> {
-        self.update_standing(Standing::set_unreadable)
+        self.update_status(DataStatus::set_unreadable)
     }
 
-    /// Records that the database [lacks records](Standing::lacks_records).
+    /// Records that the database [lacks records](DataStatus::lacks_records).
     pub fn mark_incomplete(&self) -> io::Result<()> {
-        self.update_standing(|standing| {
-            standing.set_unreadable();
-            standing.lacks_records = true;
+        self.update_status(|data_status| {
+            data_status.set_unreadable();
+            data_status.lacks_records = true;
         })
     }
 
     /// Records a fact about the log.
-    pub fn update_past(&self, change: impl FnOnce(&mut Past)) -> io::Result<()> {
-        self.update_standing(|standing| change(&mut standing.past))
+    pub fn update_log_status(&self, change: impl FnOnce(&mut LogStatus)) -> io::Result<()> {
+        self.update_status(|data_status| change(&mut data_status.log_status))
     }
 
     /// Returns the state from which the member has begun its cluster, if that is known. See [`wal::origin`].
     pub fn origin(&self, wal_dir: &Path) -> Option<String> {
-        let began_empty =
-            || self.read_markers().is_ok_and(|(standing, _)| standing.past.origin != Origin::Other);
+        let began_empty = || {
+            self.read_markers().is_ok_and(|(data_status, _)| data_status.log_status.origin != Origin::Other)
+        };
         wal::origin::read(&*self.disk, wal_dir).or_else(|| began_empty().then(|| wal::origin::EMPTY.into()))
     }
 
@@ -261,27 +263,32 @@ impl Database {
 
     /// Ends the dispute with a member that asks for a copy, and so admits that it is damaged. It may be unable to start
     /// and say so in a comparison.
-    pub fn record_concession(&self, opponent: u64) -> io::Result<()> {
-        self.update_standing(|standing| _ = standing.opponents.remove(&opponent))
+    pub fn end_dispute(&self, opponent: u64) -> io::Result<()> {
+        self.update_status(|data_status| _ = data_status.opponents.remove(&opponent))
     }
 
-    /// Records the result of a comparison that began with the standing `before`, unless that is outdated.
-    pub fn record_standing(&self, before: &Standing, after: Standing) -> io::Result<()> {
-        self.update_standing(|standing| {
-            if standing == before {
-                *standing = Standing { past: standing.past, ..after };
+    /// Records the result of a comparison that began with the data status `before`, unless that is outdated.
+    pub fn record_status(&self, before: &DataStatus, after: DataStatus) -> io::Result<()> {
+        self.update_status(|data_status| {
+            if data_status == before {
+                *data_status = DataStatus { log_status: data_status.log_status, ..after };
             }
         })
     }
 
     /// Runs `replace`, which puts a copy in the place of the database. No crash lets the copy pass for an original.
     pub(crate) fn replace_with_copy(&self, replace: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
-        self.update_standing(|standing| standing.is_copy = true)?;
+        self.update_status(|data_status| data_status.is_copy = true)?;
         replace()?;
-        self.update_standing(|standing| {
-            let (history, generation) = (standing.history, standing.generation + 1);
-            *standing =
-                Standing { is_copy: true, history, generation, past: standing.past, ..Standing::default() };
+        self.update_status(|data_status| {
+            let (first_request, generation) = (data_status.first_request, data_status.generation + 1);
+            *data_status = DataStatus {
+                is_copy: true,
+                first_request,
+                generation,
+                log_status: data_status.log_status,
+                ..DataStatus::default()
+            };
         })
     }
 
@@ -290,34 +297,35 @@ impl Database {
         self.disk.exists(&self.dir.join(DAMAGED))
     }
 
-    /// Changes the standing and saves it. The change holds for this process even if it cannot be saved.
-    pub(crate) fn update_standing(&self, change: impl FnOnce(&mut Standing)) -> io::Result<()> {
-        let mut had_marker = lock(&self.standing.had_marker);
+    /// Changes the data status and saves it. The change holds for this process even if it cannot be saved.
+    pub(crate) fn update_status(&self, change: impl FnOnce(&mut DataStatus)) -> io::Result<()> {
+        let mut had_marker = lock(&self.data_status.had_marker);
         let (saved, files) = self.read_markers()?;
         let was_marked = saved.is_damaged();
-        let mut standing = self.standing();
+        let mut data_status = self.data_status();
         match *had_marker {
-            None => standing = saved,
-            Some(had) if had != was_marked => standing.condition = saved.condition,
+            None => data_status = saved,
+            Some(had) if had != was_marked => data_status.condition = saved.condition,
             Some(_) => {}
         }
-        change(&mut standing);
-        standing.lacks_records &= standing.condition == Condition::Unreadable;
-        lock(&self.standing.current).clone_from(&standing);
-        self.standing.is_damaged.store(standing.is_damaged(), Ordering::Release);
-        self.standing.is_wrong.store(standing.is_wrong(), Ordering::Release);
+        change(&mut data_status);
+        data_status.lacks_records &= data_status.condition == Condition::Unreadable;
+        lock(&self.data_status.current).clone_from(&data_status);
+        self.data_status.is_damaged.store(data_status.is_damaged(), Ordering::Release);
+        self.data_status.is_wrong.store(data_status.is_wrong(), Ordering::Release);
         if self.mutation.is(Mutation::VerdictNotSaved) {
-            standing = Standing { condition: Condition::Sound, opponents: BTreeMap::new(), ..standing };
+            data_status =
+                DataStatus { condition: Condition::Sound, opponents: BTreeMap::new(), ..data_status };
         }
-        let result = self.write_markers(&files, &standing);
-        let is_unchanged = was_marked == standing.is_damaged();
+        let result = self.write_markers(&files, &data_status);
+        let is_unchanged = was_marked == data_status.is_damaged();
         *had_marker = Some(if is_unchanged { was_marked } else { self.disk.exists(&self.dir.join(DAMAGED)) });
         result
     }
 }
 
-/// Returns the [`Standing::history`] of a log with this first request, which contains a member id and a time.
-pub(crate) fn history_of(request: &[u8]) -> u64 {
+/// Returns the [`DataStatus::first_request`] of a log with this first request, which contains a member id and a time.
+pub(crate) fn hash_of(request: &[u8]) -> u64 {
     request.iter().fold(0, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3))
 }
 
@@ -327,11 +335,11 @@ mod tests {
 
     #[test]
     fn disputed_member_sends_a_snapshot_only_to_a_needed_voter_that_is_no_opponent() {
-        let disputed = Standing { opponents: [(2, 0)].into(), ..Standing::default() };
+        let disputed = DataStatus { opponents: [(2, 0)].into(), ..DataStatus::default() };
         assert!(disputed.sends_snapshot(3, true));
         assert!(!disputed.sends_snapshot(3, false));
         assert!(!disputed.sends_snapshot(2, true));
-        assert!(!Standing { condition: Condition::Unreadable, ..disputed }.sends_snapshot(3, true));
-        assert!(Standing::default().sends_snapshot(3, false));
+        assert!(!DataStatus { condition: Condition::Unreadable, ..disputed }.sends_snapshot(3, true));
+        assert!(DataStatus::default().sends_snapshot(3, false));
     }
 }

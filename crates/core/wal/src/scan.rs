@@ -19,7 +19,7 @@ const SEGMENT_BYTES_MAX: u64 = 1 << 30;
 
 /// The places of the readable entries, and what the other records say.
 #[derive(Default)]
-pub struct Wreck {
+pub struct LogScan {
     /// The ids of the member and of its cluster.
     pub ids: Option<(MemberId, u64)>,
     /// The highest index that any record or name mentions as saved.
@@ -45,10 +45,10 @@ struct Place {
     changes_members: bool,
 }
 
-impl Wreck {
+impl LogScan {
     /// Reads the segments in `dir`, and the copies that a start has made before it cut one off.
-    pub fn read(disk: &dyn Disk, dir: &Path) -> Result<Wreck, Error> {
-        let (mut log, mut copies) = (Wreck::default(), Vec::new());
+    pub fn read(disk: &dyn Disk, dir: &Path) -> Result<LogScan, Error> {
+        let (mut log, mut copies) = (LogScan::default(), Vec::new());
         let names = match disk.list(dir) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
             listed => listed.map_err(Error::io("list", dir))?,
@@ -58,7 +58,7 @@ impl Wreck {
             let path = dir.join(&name);
             let file = disk.open(&path, Open::read()).map_err(Error::io("open", &path))?;
             if name.ends_with(".broken") {
-                let mut copy = Wreck::default();
+                let mut copy = LogScan::default();
                 copy.add_segment(&file);
                 copies.push(copy);
             } else {
@@ -136,7 +136,7 @@ impl Wreck {
         Some(())
     }
 
-    fn fill_from(&mut self, copy: Wreck) {
+    fn fill_from(&mut self, copy: LogScan) {
         for (index, place) in copy.entries {
             let before =
                 self.entries.range(..=index).next_back().map_or(place.term, |(_, before)| before.term);
@@ -190,7 +190,7 @@ impl Wreck {
         self.entries.range(index.saturating_add(1)..).filter_map(|(_, place)| place.read())
     }
 
-    /// Like [`Wreck::entries_after`], for the changes of members.
+    /// Like [`LogScan::entries_after`], for the changes of members.
     pub fn changes_after(&self, index: u64) -> impl Iterator<Item = Entry> {
         self.entries
             .range(index.saturating_add(1)..)

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use lifecycle::wait::{Files, Objection, Restorable, Situation};
+use lifecycle::wait::{Blocker, Files, Restorable, Situation};
 use parking_lot::Mutex;
 use settings::{ClusterState, Settings};
 use store::Member;
@@ -15,12 +15,12 @@ use crate::rescue::restore_token;
 
 const INTERVAL: Duration = Duration::from_secs(10);
 
-/// Returns the objection that holds until the first check has ended.
-pub(crate) fn unchecked() -> Objection {
-    Objection::Temporary("it is checking its backup; if this lasts, check the store of backup-url".into())
+/// Returns the blocker that holds until the first check has ended.
+pub(crate) fn unchecked() -> Blocker {
+    Blocker::Temporary("it is checking its backup; if this lasts, check the store of backup-url".into())
 }
 
-/// Keeps the files, the backup and the objection in `situation` up to date.
+/// Keeps the files, the backup and the blocker in `situation` up to date.
 pub(crate) async fn keep_updated(
     config: &Settings,
     situation: &Mutex<Situation>,
@@ -44,18 +44,18 @@ pub(crate) async fn keep_updated(
             };
             content
         };
-        let objection = find_objection(config, &initial, has_database, content).await;
-        situation.lock().objection = objection;
+        let blocker = find_blocker(config, &initial, has_database, content).await;
+        situation.lock().blocker = blocker;
         tokio::time::sleep(INTERVAL).await;
     }
 }
 
-async fn find_objection(
+async fn find_blocker(
     config: &Settings,
     initial: &[Member],
     has_database: bool,
     backup: impl Future<Output = BackupContent>,
-) -> Option<Objection> {
+) -> Option<Blocker> {
     if config.initial_cluster_state != ClusterState::New {
         let last_resort = match backup.await {
             BackupContent::Empty => String::new(),
@@ -75,12 +75,12 @@ async fn find_objection(
             }
             _ => "",
         };
-        return Some(Objection::Temporary(format!(
+        return Some(Blocker::Temporary(format!(
             "initial-cluster-state is 'existing', and no cluster answers; start the other members{first_start}{last_resort}"
         )));
     }
     if has_database {
-        return Some(Objection::Lasting(format!(
+        return Some(Blocker::Lasting(format!(
             "there is a database, but no log in {}; mount its volume. If the log is lost, and this was the only member, run \
              '{} --in-place'",
             config.wal_path().display(),
@@ -88,7 +88,7 @@ async fn find_objection(
         )));
     }
     if let Some(other) = other_data_dir(Path::new(&config.data_dir), &config.name, initial) {
-        return Some(Objection::Lasting(format!(
+        return Some(Blocker::Lasting(format!(
             "{} is empty, but {} has the data of a member; set data-dir to that, or move it out of {} to begin anew",
             config.data_dir,
             other.display(),
@@ -97,11 +97,11 @@ async fn find_objection(
     }
     match backup.await {
         BackupContent::Empty => None,
-        BackupContent::History { last_timeline } => Some(Objection::Lasting(format!(
+        BackupContent::History { last_timeline } => Some(Blocker::Lasting(format!(
             "the backup has the history of a cluster; {}, or set another backup-url to begin anew",
             restore_advice(config, last_timeline)
         ))),
-        BackupContent::Unusable(error) => Some(Objection::Temporary(format!(
+        BackupContent::Unusable(error) => Some(Blocker::Temporary(format!(
             "the backup may have the history of a cluster, but cannot be used: {error}. Mount its share or restore the \
              access, and this member goes on. To begin without it, remove backup-url"
         ))),
