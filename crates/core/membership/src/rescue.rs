@@ -32,7 +32,10 @@ impl Approval {
         let approval = Approval { code: words.next().unwrap_or_default(), flags: words.collect() };
         let code = &approval.code;
         if !(code.is_empty() || [RECOVER, RESTORE, SALVAGE].iter().any(|kind| code.starts_with(kind))) {
-            return Err(format!("{code:?} is no code; one begins with {RECOVER}, {RESTORE} or {SALVAGE}"));
+            return Err(format!(
+                "{code:?} is not a rescue code; empty the file, and the log offers the code again. It begins with {RECOVER}, \
+                 {RESTORE} or {SALVAGE}"
+            ));
         }
         if approval.is_salvage() && !approval.flags.is_empty() {
             return Err(

@@ -182,7 +182,8 @@ impl Wait<'_> {
             *listed_max = initial.len().max(*listed_max);
             if initial.len() < *listed_max {
                 log::warning!(
-                    "the list has shrunk, and those who have left it may have data; this member founds no cluster until it is restarted"
+                    "members were removed from the members file during the wait, and may still have data, so this member bootstraps no \
+                     cluster; list those members again. Only if they never had data, restart this member"
                 );
                 config.initial_cluster_state = ClusterState::Existing;
             }
@@ -279,7 +280,7 @@ impl Rounds<'_> {
                     )));
                 }
                 "the cluster that lists this member has no version yet, or an incompatible one; run 'etcdctl diagnostic'. \
-                 If the others were restored, restore here too. To found a cluster with Go etcd or an earlier Balsa, start \
+                 If the others were restored, restore here too. To bootstrap a cluster with Go etcd or an earlier Balsa, start \
                  once without --auto-bootstrap"
                     .into()
             }
@@ -336,6 +337,10 @@ impl Rounds<'_> {
 
         let data_dir = &self.wait.config.data_dir;
         match (&self.preview, error) {
+            // The error was logged before. Its advice would compete with the offer.
+            (Some(preview), _) if matches!(preview.code(), Some(Ok(_))) => {
+                log::warning!(message, "data-dir" = data_dir, "salvage" = &preview.text, "reason" = &reason);
+            }
             (Some(preview), _) => {
                 log::warning!(
                     message,

@@ -54,7 +54,8 @@ pub enum Finding {
     )]
     OtherHistory,
     #[error(
-        "this member has begun a second cluster without data, while a cluster that has a leader still lists it"
+        "possible split brain: this member has begun a second cluster on an empty data directory, but a cluster that has a \
+         leader still lists it"
     )]
     SecondCluster,
     #[error(

@@ -130,7 +130,7 @@ fn restore_latest(backup: &Backup, timeline: Option<u64>, scratch: &Scratch) -> 
 
 fn describe_loss(missed: Mark) -> String {
     format!(
-        "a restore may lose writes: the cluster had revision {} at index {} ({}), but the entries lead to another one",
+        "a restore may lose writes: the cluster had revision {} at index {} ({}), but a replay of the backup gives another revision",
         missed.revision,
         missed.index,
         moment::utc(missed.time_ms)

@@ -69,7 +69,7 @@ pub async fn run(peers: Peers, request: StreamRequest, head: Response<()>, socke
         "to" = peer.id.to_string(),
         "stream-type" = kind.name()
     );
-    log_stream(&peer, &peers, kind, "established TCP streaming connection with remote peer");
+    log_stream(&peer, &peers, kind, false);
     let writer = Arc::new(Mutex::new(Writer {
         peers,
         peer: peer.clone(),
@@ -115,9 +115,10 @@ fn encode_head(head: &Response<()>) -> Vec<u8> {
     out
 }
 
-fn log_stream(peer: &Peer, peers: &Peers, kind: Kind, what: &'static str) {
+fn log_stream(peer: &Peer, peers: &Peers, kind: Kind, is_lost: bool) {
     let (kind, local, remote) = (kind.name(), peers.identity().id.to_string(), peer.id.to_string());
-    if what.starts_with("lost") {
+    if is_lost {
+        let what = "lost TCP streaming connection with remote peer";
         log::warning!(
             what,
             "stream-writer-type" = kind,
@@ -125,6 +126,7 @@ fn log_stream(peer: &Peer, peers: &Peers, kind: Kind, what: &'static str) {
             "remote-peer-id" = remote
         );
     } else {
+        let what = "established TCP streaming connection with remote peer";
         log::info!(what, "stream-writer-type" = kind, "local-member-id" = local, "remote-peer-id" = remote);
     }
 }
@@ -218,7 +220,7 @@ impl Drop for Writer {
             if lost || !self.output.is_empty() {
                 self.peers.report_unreachable(self.peer.id);
             }
-            log_stream(&self.peer, &self.peers, self.kind, "lost TCP streaming connection with remote peer");
+            log_stream(&self.peer, &self.peers, self.kind, true);
         }
     }
 }
