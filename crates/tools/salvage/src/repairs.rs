@@ -163,6 +163,8 @@ impl Repairs {
         let is_other = keys::decode_untrusted(record).is_some_and(|(key, _)| {
             !key.tombstone && !contents.key.starts_with(&key.revision.main.to_be_bytes())
         });
+        // An equal key proves the match. If the key itself may be damaged, the checksum decides, because the alternative
+        // is to lose the record.
         (contents.key == record.key || record.integrity == Integrity::Damaged && !is_other)
             .then_some(contents)
     }

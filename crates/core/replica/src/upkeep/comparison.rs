@@ -283,13 +283,16 @@ impl Comparison {
         let dissenters = self.members_with(|other| !digest.differences(other).is_empty());
         let voters: Vec<u64> = digest.voters.iter().copied().filter(|id| side.contains(id)).collect();
         let size = digest.voters.len().max(self.roster.voters.len());
+        // A copy only repeats its source, and a member that began empty cannot outvote one that has the old data.
         let is_witness = |witness: &DataStatus| {
             (!witness.is_copy || self.mutation.is(Mutation::CopyCountedAsWitness))
                 && dissenters.iter().all(|id| can_accuse(witness, &self.data_status(*id)))
         };
         let witnesses = voters.iter().filter(|id| is_witness(&self.data_status(**id))).count();
+        // Data is overwritten against a member's word only on that of a majority, and never on that of one witness.
         let is_proven = witnesses > (size / 2).max(1) || self.mutation.is(Mutation::VerdictWithoutQuorum);
         let damaged = digest.voters.iter().filter(|id| self.is_damaged(**id)).count();
+        // If nobody disagrees, no data is outvoted. The last intact voter may then repair all that know of their damage.
         let is_enough = voters.len() > size / 2 || (!voters.is_empty() && voters.len() + damaged == size);
         let is_unopposed = dissenters.is_empty() && self.open_disputes(&side).is_empty();
         (is_proven || (is_enough && is_unopposed)).then(|| Agreement {

@@ -68,7 +68,9 @@ impl Checks<'_> {
             .await?;
             for (encoding, steps) in unseen {
                 match encoding {
+                    // All present objects have another encoding, so the API server has probably dropped this one.
                     _ if has_evidence => doubtful.extend(steps),
+                    // Without any object, a skip would refuse the usual case, in which all of them were deleted.
                     Encoding::Key(key) => self.plan.warnings.push(format!(
                         "no present object shows that the API server still has the key {} of {}. Without it, their kind cannot be listed",
                         printable_line(key.as_bytes()), count_keys(steps.len())

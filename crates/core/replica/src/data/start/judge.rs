@@ -70,6 +70,9 @@ impl DataDir {
         // The copy of a snapshot or a repair has no fingerprints either, until its first commit.
         let is_fresh_copy = applied <= snapshot.index && database.has_copy_marker();
         let is_switch = lacks_fingerprints && !is_fresh_copy;
+        // A replayed entry must get the result that it had, or that the Go members gave it. So the emulated release
+        // applies to all entries after Go etcd, to the unapplied ones after an interrupted switch, and otherwise only to
+        // those that this log does not have yet.
         let first_new = if is_switch || store.is_none() {
             0
         } else if applied.0 < database.last_switch().map_err(|error| database.disk_error(error))? {
