@@ -34,7 +34,7 @@
 //! | code | reason | tests |
 //! |---|---|---|
 //! | flipped bits at the end of a WAL, and malformed entries or messages | simulated members are correct | the crates that read these formats; `node/tests/hostile.rs`, `server/tests/compat` |
-//! | starts after an operator has moved, deleted or restored single files | the checkers assume that only members change files | `replica/src/data/start`, `engine/src/bootstrap` |
+//! | starts after an operator has moved, deleted or restored single files | the checkers assume that only members change files | `replica/src/data/start`, `start/src` |
 //! | `--force-new-cluster` with a peer URL that is taken | simulated members have no default URLs | `replica/src/data/start/force.rs` |
 //! | logs with v2 requests | only etcd 3.5 writes them | `replica/src/data/start/etcd_3_5.rs`, `server/tests/compat/data_dir.rs` |
 //! | a snapshot that cancels a compaction; `--force-new-cluster` with an uncommitted snapshot, or on a sole member with uncommitted entries | the fault model permits these, but a coverage run of ten minutes did not reach them | `replica/src/apply.rs`, `replica/src/data/start/force.rs` |

@@ -1,4 +1,4 @@
-//! A host without a running member follows the [`Waiter`], as in `engine/src/bootstrap/wait.rs`.
+//! A host without a running member follows the [`Waiter`], as in `start/src/wait.rs`.
 
 use std::collections::BTreeSet;
 
@@ -47,7 +47,7 @@ impl World {
         task.waiting.files = files;
     }
 
-    /// Describes the files as `engine/src/bootstrap/unusable.rs` does.
+    /// Describes the files as `start/src/unusable.rs` does.
     fn inspect_files(&self, id: u64, fault: Finding) -> Files {
         // A power loss that is scheduled must not fail these reads.
         let disk = self.members[&id].disk.copy_after_crash(id);
