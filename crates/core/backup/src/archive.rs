@@ -73,13 +73,13 @@ impl Archive<'_> {
     }
 
     /// Fetches objects concurrently, for [`Archive::open`].
-    pub(crate) fn fetch(self, names: impl Iterator<Item = Name>) -> Fetched {
+    pub fn fetch(self, names: impl Iterator<Item = Name>) -> Fetched {
         let names = Vec::from_iter(names);
         let objects = self.objects.get_many(&Vec::from_iter(names.iter().map(Name::to_string)));
         names.into_iter().zip(objects).collect()
     }
 
-    pub(crate) fn open(self, name: Name, object: Option<Bytes>) -> Result<(Bytes, Bytes), Error> {
+    pub fn open(self, name: Name, object: Option<Bytes>) -> Result<(Bytes, Bytes), Error> {
         let object = object.ok_or_else(|| Error::damaged(name, "is missing"))?;
         Ok((envelope::open(self.keys, name, &object)?, envelope::hash(&[&object])))
     }
@@ -118,7 +118,7 @@ impl Archive<'_> {
     }
 
     /// Returns the stored size of the log objects with these numbers.
-    pub(crate) fn log_bytes(self, timeline: u64, numbers: RangeInclusive<u64>) -> Result<u64, Error> {
+    pub fn log_bytes(self, timeline: u64, numbers: RangeInclusive<u64>) -> Result<u64, Error> {
         let objects = self.objects.list(&name::dir(timeline, "log"), "")?.into_iter();
         let is_wanted = |name: Name| numbers.contains(&name.number());
         Ok(objects
@@ -176,7 +176,7 @@ impl Archive<'_> {
 type Fetched = VecDeque<(Name, Result<Option<Bytes>, Error>)>;
 
 /// Reads consecutive log objects, and fetches ahead in growing batches.
-pub(crate) struct Logs<'a> {
+pub struct Logs<'a> {
     archive: Archive<'a>,
     timeline: u64,
     numbers: RangeInclusive<u64>,

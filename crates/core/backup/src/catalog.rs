@@ -22,8 +22,8 @@ pub struct Span {
     /// The last state. Time and revision may be those of an earlier entry.
     pub last: Mark,
     /// Oldest first.
-    pub(crate) bases: Vec<Base>,
-    pub(crate) last_log: u64,
+    pub bases: Vec<Base>,
+    pub last_log: u64,
     pub(crate) clock: Clock,
 }
 
@@ -36,7 +36,7 @@ pub struct Catalog {
     pub problems: Vec<Error>,
     /// Timelines that need another key or are archived, but have ended before the retention period.
     pub retired: BTreeSet<u64>,
-    pub(crate) names: BTreeSet<Name>,
+    pub names: BTreeSet<Name>,
 }
 
 impl Span {
@@ -89,11 +89,7 @@ impl Catalog {
 
     /// Removes the problems of objects that retention has deleted since the listing, and those of
     /// [`Catalog::retired`] timelines, which it returns.
-    pub(crate) fn excuse(
-        &self,
-        archive: Archive<'_>,
-        problems: &mut Vec<Error>,
-    ) -> Result<BTreeSet<u64>, Error> {
+    pub fn excuse(&self, archive: Archive<'_>, problems: &mut Vec<Error>) -> Result<BTreeSet<u64>, Error> {
         let mut retired = self.retired.clone();
         for timeline in BTreeSet::from_iter(problems.iter().filter_map(name_of).map(Name::timeline)) {
             let (first_base, first_log) = oldest_kept(archive, timeline)?;

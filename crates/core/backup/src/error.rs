@@ -39,7 +39,7 @@ pub enum Error {
 }
 
 impl Error {
-    pub(crate) fn damaged(name: impl ToString, what: impl Into<String>) -> Error {
+    pub fn damaged(name: impl ToString, what: impl Into<String>) -> Error {
         Error::Damaged { name: name.to_string(), what: what.into() }
     }
 
@@ -63,10 +63,7 @@ impl Error {
     }
 
     /// Returns the value, or adds the error to `problems` if it concerns only one object.
-    pub(crate) fn collect<T>(
-        result: Result<T, Error>,
-        problems: &mut Vec<Error>,
-    ) -> Result<Option<T>, Error> {
+    pub fn collect<T>(result: Result<T, Error>, problems: &mut Vec<Error>) -> Result<Option<T>, Error> {
         match result {
             Err(error) if error.is_of_one_object() => {
                 if !problems.contains(&error) {

@@ -2,15 +2,15 @@
 //!
 //! A backup consists of *timelines*. A timeline is a history without gaps: a chain of log objects with the committed
 //! entries, and *bases*, which are copies of the database. [`Shipper`] writes them. [`Catalog`] finds what can be
-//! restored, [`Replay`] restores it, and [`verify`] checks it.
+//! restored, and the crate `pitr` restores it.
 //!
 //! This crate has no threads, clocks or sockets. It reaches the world through [`Objects`], [`Source`] and
 //! [`disk::Disk`], which the simulator replaces.
+#![allow(missing_docs, reason = "internal crate")]
 
 mod archive;
 mod catalog;
 mod clock;
-mod cross_check;
 mod envelope;
 mod error;
 mod keys;
@@ -18,10 +18,8 @@ mod lineage;
 mod marks;
 mod name;
 mod record;
-mod replay;
 mod selection;
 mod shipper;
-mod verify;
 
 #[doc(hidden)]
 pub use archive::fuzz;
@@ -34,7 +32,13 @@ pub use lineage::{History, Relation};
 pub use marks::Marks;
 pub use name::is_backup_folder;
 pub use record::{ApplyOptions, Carryover, Mark, Position};
-pub use replay::{Event, Replay, Scratch};
 pub use selection::Target;
 pub use shipper::{Deputy, Policy, Problem, Shipper, Source, Status, Warning};
-pub use verify::{Report, verify};
+
+/// The objects of a backup, for those who read them. docs/formats/backup.md describes their fields.
+pub mod format {
+    pub use crate::archive::Logs;
+    pub use crate::clock::{SKEW_MAX_MS, step_back};
+    pub use crate::name::Name;
+    pub use crate::record::{Base, Link, Log};
+}

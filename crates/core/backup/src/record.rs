@@ -50,7 +50,7 @@ impl ApplyOptions {
         ApplyOptions { lease_ttl_min, lease_checkpoint_persist, learners_max: learners_max as u64 }
     }
 
-    pub(crate) fn assign_to(self, options: &mut store::Options) {
+    pub fn assign_to(self, options: &mut store::Options) {
         options.lease_ttl_min = self.lease_ttl_min;
         options.lease_checkpoint_persist = self.lease_checkpoint_persist;
         options.learners_max = usize::try_from(self.learners_max).unwrap_or(usize::MAX);

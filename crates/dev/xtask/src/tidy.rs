@@ -35,6 +35,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("lifecycle", &["initial", "membership", "replica", "store"]),
     ("restore", &["replica", "golang", "initial", "store", "mvcc", "backend", "wal", "disk", "raft"]),
     ("backup", &["replica", "store", "mvcc", "backend", "wal", "disk", "raft", "proto"]),
+    ("pitr", &["backup", "replica", "store", "mvcc", "backend", "wal", "disk", "raft"]),
     ("objects", &["system", "backup", "disk", "http1", "tls"]),
     ("logging", &["disk", "golang", "tls"]),
     ("grpc", &["system", "golang", "http2", "logging", "proto", "tls"]),
@@ -219,6 +220,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "etcdutl",
         &[
+            "pitr",
             "system",
             "salvage",
             "tls",
@@ -247,6 +249,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "sim",
         &[
+            "pitr",
             "lifecycle",
             "membership",
             "backup",
@@ -390,7 +393,7 @@ const PROGRAMS: &[&str] =
     &["server", "cli", "terminal", "etcdctl", "etcdutl", "offline", "bench", "cluster", "sim", "xtask"];
 
 /// Crates that the simulator runs in one thread.
-const SINGLE_THREADED: &[&str] = &["raft", "link", "node", "replica", "backup"];
+const SINGLE_THREADED: &[&str] = &["raft", "link", "node", "replica", "backup", "pitr", "lifecycle"];
 
 /// The files in which `unsafe` is allowed: memory mappings and their users, the linkage, and the faults of `torture`.
 const UNSAFE: &[&str] = &[

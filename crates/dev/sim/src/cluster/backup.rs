@@ -11,10 +11,11 @@ use std::sync::{Arc, mpsc};
 
 use backend::SnapshotSource;
 use backup::{
-    ApplyOptions, Archive, Catalog, Error, Jump, Keys, Mark, Marks, Objects, Policy, Position, Replay,
-    Scratch, Shipper, Source, Span, Target, Warning,
+    ApplyOptions, Archive, Catalog, Error, Jump, Keys, Mark, Marks, Objects, Policy, Position, Shipper,
+    Source, Span, Target, Warning,
 };
 use disk::MemDisk;
+use pitr::{Replay, Scratch};
 use raft::{Entry, Index, Role, Term};
 use replica::PinRequest;
 
@@ -155,7 +156,7 @@ impl Backup {
     fn check(&self, ledger: &Ledger, rng: &mut Rng) -> Result<(Vec<Span>, u64), Error> {
         let archive = Archive { objects: &self.bucket, keys: &self.keys };
         let (scratch, catalog) = (scratch(), Catalog::read(archive)?);
-        backup::verify(archive, &catalog, &scratch, &mut |_| ())?.problems.pop().map_or(Ok(()), Err)?;
+        pitr::verify(archive, &catalog, &scratch, &mut |_| ())?.problems.pop().map_or(Ok(()), Err)?;
         let mut states = 0;
         for span in &catalog.spans {
             let earlier = self.earlier.as_ref().filter(|(last, _)| span.timeline <= *last);

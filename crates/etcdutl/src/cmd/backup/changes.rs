@@ -1,12 +1,13 @@
 //! `etcdutl backup log`. Replays the entries, because only their results show what a txn or a lease has changed.
 
-use backup::{Event, Mark, Replay, Target};
+use backup::{Mark, Target};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use cli::flag::flag;
 use cli::{Failure, Flags, Kind, printable};
 use mvcc::{EventBatch, EventKind};
+use pitr::{Event, Replay};
 use prost::Message;
 use proto::mvccpb::KeyValue;
 

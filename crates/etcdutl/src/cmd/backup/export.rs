@@ -3,11 +3,11 @@
 use std::io;
 use std::path::Path;
 
-use backup::Replay;
 use bytes::Bytes;
 use cli::Flags;
 use cli::failure::{Failure, code};
 use disk::{Disk, Open, OsDisk};
+use pitr::Replay;
 use restore::source::Source;
 use terminal::progress;
 

@@ -2,10 +2,11 @@
 
 use std::path::Path;
 
-use backup::{Mark, Replay, Span};
+use backup::{Mark, Span};
 use bytes::Bytes;
 use cli::{Failure, Flags};
 use offline::cmd::restore::{FLAGS, execute, options};
+use pitr::Replay;
 use restore::Input;
 
 use super::{Backup, moment, wants_json, work};

@@ -1,9 +1,10 @@
 //! `etcdutl backup verify`
 
-use backup::{Catalog, Error, Event, Mark, Replay, Report, Scratch, Span, Target};
+use backup::{Catalog, Error, Mark, Span, Target};
 use bytes::Bytes;
 use cli::failure::{Failure, code};
 use cli::{Flags, printable};
+use pitr::{Event, Replay, Report, Scratch};
 use serde_json::json;
 
 use super::{Backup, TIMELINE, moment, note_retired, wants_json, work};
@@ -31,7 +32,7 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     // The restore goes first, because retention may delete its base during the long replay.
     let restored = restore_beside_retention(&mut backup, timeline, &scratch)?;
     let Report { bases, entries, problems, retired } =
-        backup::verify(backup.archive(), &backup.catalog, &scratch, &mut work::progress())?;
+        pitr::verify(backup.archive(), &backup.catalog, &scratch, &mut work::progress())?;
     note_retired(&retired);
     if backup.catalog.spans.is_empty() && problems.is_empty() {
         let text =
@@ -115,7 +116,7 @@ fn restore_beside_retention(
 /// Selects and builds the state that `backup restore` gives by default.
 fn restore_latest(backup: &Backup, timeline: Option<u64>, scratch: &Scratch) -> Result<Restored, Error> {
     let span = backup.catalog.select(timeline, Target::Latest)?;
-    // `backup::verify` compares all bases, and reports what these warnings would.
+    // `pitr::verify` compares all bases, and reports what these warnings would.
     let mut progress = work::progress();
     let mut observer = |event: Event<'_>| {
         if !matches!(event, Event::Diverged(..) | Event::SkippedBase(_)) {

@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use backup::{Event, Scratch};
 use cli::failure::{Failure, code};
 use cli::printable;
 use disk::OsDisk;
+use pitr::{Event, Scratch};
 use tempfile::TempDir;
 use terminal::progress::{self, Progress};
 

@@ -3,9 +3,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use backend::{Backend, Bucket};
-use backup::{Error, History, Mark, Relation, Replay, Span, Target};
+use backup::{Error, History, Mark, Relation, Span, Target};
 use cli::flag::{Flag, flag};
 use cli::{Failure, Flags, Kind};
+use pitr::Replay;
 use salvage::{Evidence, Position, SnapshotOrigin};
 
 use super::failure;

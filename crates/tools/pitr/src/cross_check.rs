@@ -1,9 +1,10 @@
 //! Keeps the damage of a member's database out of a restore. A base copies such damage, but the log does not.
 
+use backup::format::Base;
+use backup::{Archive, Error, Span, Target};
 use store::Digest;
 
-use crate::record::Base;
-use crate::{Archive, Error, Event, Replay, Scratch, Span, Target};
+use crate::{Event, Replay, Scratch};
 
 /// A log within both limits is replayed within seconds. The bytes are compressed.
 const SHORT_LOG_ENTRIES: u64 = 100_000;

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::name::Name;
-use crate::{Archive, Catalog, Error, Event, Replay, Scratch, Target, cross_check};
+use backup::format::Name;
+use backup::{Archive, Catalog, Error, Target};
+
+use crate::{Event, Replay, Scratch, cross_check};
 
 /// The result of [`verify`].
 #[derive(Debug, Default)]

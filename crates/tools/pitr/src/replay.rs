@@ -5,16 +5,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use backend::{Backend, Bucket};
+use backup::format::{Base, Link, Log, Logs, Name};
+use backup::{Archive, Error, Mark, Span, Target};
 use disk::{Disk, Open};
 use mvcc::EventBatch;
 use raft::Entry;
 use replica::replay;
 use store::{Digest, Store};
 
-use crate::archive::Logs;
-use crate::name::Name;
-use crate::record::{Base, Link, Log};
-use crate::{Archive, Error, Mark, Span, Target, clock, cross_check};
+use crate::{cross_check, time};
 
 /// Parts of a base that are fetched at the same time.
 const PARTS_MAX: usize = 4;
@@ -118,7 +117,7 @@ impl<'a> Replay<'a> {
     ) -> Result<Replay<'a>, Error> {
         let target = match target {
             Target::TimeMs(time_ms) => {
-                clock::locate(archive, span, time_ms, observer)?.map_or(target, Target::Index)
+                time::locate(archive, span, time_ms, observer)?.map_or(target, Target::Index)
             }
             _ => target,
         };
