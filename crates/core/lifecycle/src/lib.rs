@@ -120,6 +120,11 @@ impl Table {
         self.flags.auto_repair && (self.has_run || !self.flags.force_new_cluster)
     }
 
+    /// Returns whether the end of the last run leads to a repair.
+    pub fn has_planned_repair(&self) -> bool {
+        self.repairs.is_planned()
+    }
+
     /// Returns the time after the next start for which the member must not stop for a repair.
     pub fn repair_delay_ms(&self) -> u64 {
         self.repairs.delay_ms

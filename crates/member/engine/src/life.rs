@@ -79,7 +79,6 @@ impl Life {
             restored,
             started,
         } = opened;
-        store::report_stalls_to(|reason| log::error!("cannot apply an entry; retrying", "error" = reason));
         let (stop, stopping) = watch::channel(false);
         database.load_status()?;
         let (removed, failure) =

@@ -106,6 +106,9 @@ impl<'a> Member<'a> {
     }
 
     async fn inspect_database(&mut self) -> Event {
+        if !self.table.has_planned_repair() {
+            self.last_end = Ok(End::Stopped);
+        }
         self.current = inspect::current_settings(&self.config).await;
         let database = start::database(&(Arc::new(disk::OsDisk) as _), &self.config);
         Event::Inspected { needs_copy: self.table.may_repair() && database.needs_copy() }
@@ -222,7 +225,6 @@ impl<'a> Member<'a> {
         if finding != Finding::Unmounted {
             self.is_move_accepted = matches!(outcome, wait::Outcome::MoveAccepted);
         }
-        self.last_end = Ok(End::Stopped);
         Ok(Event::Waited)
     }
 

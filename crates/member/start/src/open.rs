@@ -23,6 +23,7 @@ pub fn open<'a>(
     on_bound: &'a mut dyn FnMut(),
 ) -> LocalBoxFuture<'a, Result<Opened, Error>> {
     Box::pin(async move {
+        store::report_stalls_to(|reason| log::error!("cannot apply an entry; retrying", "error" = reason));
         let connections = resources::connection_limits().map_err(Error::other)?;
         let (client_limits, peer_limits) = listeners::limits(&config, connections);
         let listeners = Listeners::bind(&config).map_err(Error::other)?;

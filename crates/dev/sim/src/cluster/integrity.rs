@@ -118,15 +118,19 @@ impl World {
         self.handle_damage(id, self.failure_of(id, finding))
     }
 
-    /// Follows the table, and checks that damage ends only a program that has tried a repair, and has never served.
+    /// Follows the table. A member may give up only after a repair, and may not exit once it has served.
     fn handle_damage(&mut self, id: u64, event: Event) -> Result<(), String> {
-        let Some(exited) = self.follow_table(id, event) else { return Ok(()) };
-        // With a members file, only a version that seems too new ends a program.
-        let was_serving = exited.started_ms.is_some() && !self.fleet.is_used();
-        if was_serving || !matches!(event, Event::Repaired(_)) {
-            return Err(format!("damage ends member {id}, which was serving or has tried no repair"));
+        let has_served =
+            self.members[&id].program.as_ref().is_some_and(|program| program.started_ms.is_some());
+        match self.follow_table(id, event)? {
+            Some(Step::Exit | Step::Wait(_)) if !matches!(event, Event::Repaired(_)) => {
+                Err(format!("damage ends member {id}, which has tried no repair"))
+            }
+            Some(Step::Exit) if has_served && !self.fleet.is_used() => {
+                Err(format!("damage ends member {id}, which was serving"))
+            }
+            _ => Ok(()),
         }
-        Ok(())
     }
 
     /// Lets a random member do what is due.

@@ -11,6 +11,8 @@ pub(super) struct Program {
     pub step: Step,
     /// The time of the last start.
     pub started_ms: Option<u64>,
+    /// Whether an error has named a version that is too new, which no wait can end.
+    has_newer_version: bool,
 }
 
 impl World {
@@ -21,7 +23,7 @@ impl World {
             let mut table = Table::new(Flags { auto_repair, has_members_file, force_new_cluster: false });
             table.inject(self.mutation);
             let step = self.inspect(id, &mut table);
-            let program = Program { table, step, started_ms: None };
+            let program = Program { table, step, started_ms: None, has_newer_version: false };
             self.members.entry(id).and_modify(|member| member.program = Some(program));
         }
         self.members[&id].program.as_ref().is_some_and(|program| program.step == Step::Start)
@@ -46,9 +48,15 @@ impl World {
         }
     }
 
-    /// Stops the member if it runs, and executes the step that follows `event`. Returns the program if that exits.
-    pub fn follow_table(&mut self, id: u64, event: Event) -> Option<Program> {
-        let mut program = self.members.get_mut(&id)?.program.take()?;
+    /// Stops the member if it runs, and executes the step that follows `event`. Returns that step, unless the program has
+    /// ended before. Fails if a member with a members file exits.
+    pub fn follow_table(&mut self, id: u64, event: Event) -> Result<Option<Step>, String> {
+        let Some(mut program) = self.members.get_mut(&id).and_then(|member| member.program.take()) else {
+            return Ok(None);
+        };
+        if let Event::StartFailed { finding, .. } | Event::Failed { finding, .. } = event {
+            program.has_newer_version = finding == Some(Finding::UnsupportedVersion);
+        }
         self.end_process(id);
         program.step = program.table.decide(self.now_ms(), event);
         if program.step == Step::Inspect {
@@ -56,11 +64,15 @@ impl World {
         }
 
         self.trace(id, || format!("--- after {event:?}: {:?}", program.step));
-        match program.step {
-            Step::Exit => return Some(program),
+        let step = program.step;
+        match step {
+            Step::Exit if self.fleet.is_used() && !program.has_newer_version => {
+                return Err(format!("member {id} exits after {event:?}, although it has a members file"));
+            }
+            Step::Exit => {}
             Step::Wait(finding) => self.begin_wait(id, finding),
-            _ => self.members.get_mut(&id)?.program = Some(program),
+            _ => self.members.get_mut(&id).ok_or("no such member")?.program = Some(program),
         }
-        None
+        Ok(Some(step))
     }
 }

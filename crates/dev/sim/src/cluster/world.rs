@@ -435,13 +435,15 @@ impl World {
                 self.members
                     .entry(id)
                     .and_modify(|member| member.fault = Some(Finding::LeaderExpectsEntries));
-                if self.follow_table(id, self.failure_of(id, Finding::LeaderExpectsEntries)).is_some() {
+                if self.follow_table(id, self.failure_of(id, Finding::LeaderExpectsEntries))?
+                    == Some(lifecycle::Step::Exit)
+                {
                     self.remove_process(id, Departure::DiskLost);
                 }
                 return Ok(());
             }
             Halt::Damaged(Finding::DamagedLog, _) if self.members[&id].fault == Some(Finding::DamagedLog) => {
-                self.follow_table(id, self.failure_of(id, Finding::DamagedLog));
+                self.follow_table(id, self.failure_of(id, Finding::DamagedLog))?;
                 return Ok(());
             }
             Halt::Violation(what) => return Err(format!("member {id}: {what}")),

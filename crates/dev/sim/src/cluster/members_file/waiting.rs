@@ -107,7 +107,7 @@ impl World {
         let id = self.fleet.hosts[&host].id;
         if self.fleet.hosts[&host].has_data && !self.fleet.hosts[&host].task.waiting.has_unusable_files() {
             self.begin_program(id);
-            self.follow_table(id, lifecycle::Event::Rejected(Finding::Removed));
+            self.follow_table(id, lifecycle::Event::Rejected(Finding::Removed))?;
         }
         if self.needs_operator(host) {
             self.trace(id, || "--- the operator empties the volume".into());
