@@ -162,7 +162,7 @@ fn join(new: &NewCluster, statements: &[Statement<'_>]) -> Option<Action> {
 /// Bootstraps the cluster if this member and all others are ready for the same one.
 fn bootstrap(situation: &Situation, new: &NewCluster, statements: &[Statement<'_>]) -> Action {
     if let Some(Bootstrap::Objects(blocker)) = situation.report(None).bootstrap {
-        // The advice in the blocker must not replace a better copy.
+        // Following the blocker's advice could discard a better copy, so the caution comes first.
         let caution = statements.iter().find_map(|(other, report)| match report {
             Err(_) => Some(format!(
                 "{other} does not answer. If it still has data, that may be the best copy: start it, and run 'etcdctl \

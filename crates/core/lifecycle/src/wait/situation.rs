@@ -21,7 +21,7 @@ impl Files {
     /// Describes files that have `finding`, and the `stored` findings of earlier runs.
     pub fn unusable(finding: Finding, stored: &[Finding], history: History) -> Files {
         // Damage must not lead to the replacement of files that may be the right ones.
-        let is_conflict = stored.iter().any(|stored| stored.is_conflict());
+        let is_conflict = stored.iter().any(|stored| stored.may_have_unique_writes());
         match finding {
             Finding::DamagedDatabase | Finding::DamagedLog | Finding::LeaderExpectsEntries if is_conflict => {
                 Files::Unusable(Finding::Conflict, history)

@@ -32,8 +32,8 @@ impl Waiter {
         let Some(list) = situation.own_list() else { return Action::Wait(situation.explain_list()) };
 
         let wait = |advice: &str| Action::Wait(format!("{}; {advice}", finding.summary()));
-        let is_salvageable =
-            matches!(finding, Finding::DamagedDatabase | Finding::DamagedLog) || finding.is_conflict();
+        let is_salvageable = matches!(finding, Finding::DamagedDatabase | Finding::DamagedLog)
+            || finding.may_have_unique_writes();
         match finding {
             Finding::Unmounted => return wait("mount it, and the member goes on"),
             Finding::Moved if situation.updates_peer_urls => {
@@ -104,13 +104,13 @@ impl Waiter {
         let is_overdue = waited_ms >= 2 * self.hold_ms;
         // Go etcd does not report its leader.
         let has_cluster_changed = has_leader_changed || leader == 0 && is_overdue;
-        let is_contradicted = finding == Finding::LeaderExpectsEntries || finding.is_conflict();
+        let is_contradicted = finding == Finding::LeaderExpectsEntries || finding.may_have_unique_writes();
         match finding {
             // Any other member could become a leader whose snapshot overwrites the files.
             _ if is_contradicted && self.has_seen_conflict => {
                 situation.own_list().is_some_and(|list| situation.has_only_copy(list))
             }
-            // Only a leader wins a conflict, and the next one may judge otherwise.
+            // Only a leader can contradict a member, and the next one may judge otherwise.
             _ if is_contradicted => has_cluster_changed,
             Finding::DamagedDatabase if !situation.repairs || self.has_seen_conflict => false,
             // A leader that can replace this member has done so before the repair is overdue.

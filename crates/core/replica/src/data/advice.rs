@@ -12,7 +12,7 @@ impl Finding {
             Finding::Removed => "it was removed from its cluster",
             Finding::Unmounted => "its volume is not mounted",
             Finding::Moved => "its peer URLs differ from those in its data",
-            _ if self.is_conflict() => "its history conflicts with that of the other members",
+            _ if self.may_have_unique_writes() => "its history conflicts with that of the other members",
             _ => "a check has refused its files",
         }
     }

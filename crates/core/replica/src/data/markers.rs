@@ -22,7 +22,7 @@ const HISTORY: &str = "data.history.";
 const GENERATION: &str = "data.generation.";
 const DISPUTE: &str = "data.disputed.";
 const LOSS: &str = "data.lost-entries.";
-/// Version 0.1.1 also stores conflicts under this prefix. They are dropped.
+/// Version 0.1.1 also stores contradictions under this prefix. They are dropped.
 const BANNED: &str = "data.banned.";
 /// The loss of entries as version 0.1.1 stores it, without the leader.
 const UNNAMED_LOSS: &str = "data.banned.lost-entries";

@@ -1,6 +1,6 @@
 //! The table from findings about a data directory to actions.
 //!
-//! A refusal lasts as long as its cause. Facts about a member's own files are stored with them. A conflict with other
+//! A refusal lasts as long as its cause. Facts about a member's own files are stored with them. A contradiction by other
 //! members is judged anew in each run, and only a cluster that has a leader can win it.
 
 use store::{Member, Members};
@@ -14,7 +14,7 @@ pub enum Finding {
     // Facts about the files.
     #[error("the database cannot be loaded")]
     DamagedDatabase,
-    /// If that is not damage, a copy has the same version and is refused.
+    /// A damaged version is repairable. If the version is real, the copy has it too, and is refused.
     #[error("the database names a version that is too new")]
     UnsupportedVersion,
     #[error("the log is damaged, so the last writes may be missing")]
@@ -43,7 +43,7 @@ pub enum Finding {
     #[error("the cluster has removed this member")]
     Removed,
 
-    // Conflicts with a cluster that has a leader.
+    // Contradictions by a cluster that has a leader.
     #[error("this member has lost log entries that it had acknowledged, and the leader still counts on them")]
     LeaderExpectsEntries,
     #[error("this member was restored, but the old cluster with the same ids still runs")]
@@ -63,7 +63,7 @@ pub enum Finding {
     )]
     Conflict,
 
-    // A conflict that needs no leader, because nobody has to yield.
+    // A contradiction that needs no leader, because nobody has to yield.
     #[error(
         "two clusters were created or restored with the same names and token, and their members refuse each other"
     )]
@@ -141,7 +141,7 @@ impl Finding {
             Finding::FalseMembers    => [Stop, Warn, Stop,  Stop,  Stop, Warn,   Warn,   Warn],
             // These end a start or a run, and are not stored.
             Finding::Refused | Finding::Unmounted | Finding::Moved | Finding::Removed => return Stop,
-            // Only a running member has conflicts. In these, the cluster that has a leader wins.
+            // Only a running member is contradicted. The cluster that has a leader wins.
             Finding::LeaderExpectsEntries
             | Finding::OldClusterRuns
             | Finding::OtherHistory
@@ -165,7 +165,7 @@ impl Finding {
     }
 
     /// Returns whether the files may have writes that the cluster lacks.
-    pub fn is_conflict(self) -> bool {
+    pub fn may_have_unique_writes(self) -> bool {
         use Finding::{Conflict, Disputed, FalseMembers, OldClusterRuns, OtherHistory};
         matches!(self, Conflict | Disputed | FalseMembers | OldClusterRuns | OtherHistory)
     }

@@ -289,7 +289,7 @@ impl Comparison {
                 && dissenters.iter().all(|id| can_accuse(witness, &self.data_status(*id)))
         };
         let witnesses = voters.iter().filter(|id| is_witness(&self.data_status(**id))).count();
-        // Data is overwritten against a member's word only on that of a majority, and never on that of one witness.
+        // A member that disagrees is overwritten only if a majority, and at least two witnesses, have other data.
         let is_proven = witnesses > (size / 2).max(1) || self.mutation.is(Mutation::VerdictWithoutQuorum);
         let damaged = digest.voters.iter().filter(|id| self.is_damaged(**id)).count();
         // If nobody disagrees, no data is outvoted. The last intact voter may then repair all that know of their damage.
@@ -370,7 +370,7 @@ impl Comparison {
             && (self.roster.has_quorum(is_witness) || (has_third && has_opponents))
     }
 
-    /// Returns the history of the other members that have the data of `member`, preferring its own.
+    /// Returns the first request of the other members that have the data of `member`, preferring its own.
     fn shared_first_request(&self, member: u64) -> Option<u64> {
         let (own, digest) =
             (self.data_status(member).first_request, self.digests.get(&member)?.as_ref().ok()?);

@@ -210,7 +210,7 @@ impl Repair<'_> {
         for time_s in database.times(DAMAGED)?.into_iter().rev().skip(REPAIRS_MAX) {
             database.synced(disk.remove(&database.timed_path(DAMAGED, time_s)))?;
         }
-        // The old file is put aside, so its data status can end before the last step.
+        // The old file is put aside, so its markers can be removed before the last step.
         database.replace_with_copy(|| Ok(())).map_err(|error| database.disk_error(error))?;
         database.synced(disk.rename(&database.timed_path(REPAIRED, self.time_s), &database.path()))?;
         Ok(kept)

@@ -180,7 +180,7 @@ impl World {
     fn needs_operator(&self, host: u64) -> bool {
         let own = &self.fleet.hosts[&host];
         let Files::Unusable(fault, history) = &own.task.waiting.files else { return false };
-        let is_unclear = fault.is_conflict() || history.id.is_none();
+        let is_unclear = fault.may_have_unique_writes() || history.id.is_none();
         is_unclear && !self.faults_enabled && self.has_intact_quorum_without(own.id)
     }
 
