@@ -71,7 +71,7 @@ fn members_restored_with_and_without_nospace_refuse_each_other() {
         let dir = tempfile::tempdir().unwrap();
         let options = prepare(dir.path(), alarms);
         restore(&options, &mut |_| (), &Cancel::default()).unwrap();
-        wal::origin::read(&OsDisk, &options.data_dir.join("member/wal")).unwrap()
+        wal::origin::read(&OsDisk, &dir.path().join("new/log")).unwrap()
     };
     assert!(!wal::origin::differ(&origin(&[]), &origin(&[])));
     assert!(wal::origin::differ(&origin(&[]), &origin(&[&[0x08, 7, 0x10, 1]])));
