@@ -65,8 +65,7 @@ impl Database {
             is_copy: has(COPY),
             first_request: highest(HISTORY),
             generation: highest(GENERATION).unwrap_or(0),
-            is_outvoted: false,
-            lacks_records: false,
+            ..DataStatus::default()
         };
 
         // A crash can leave the old and the new name.

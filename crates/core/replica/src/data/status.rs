@@ -1,5 +1,5 @@
 //! What a member knows about its own files. [`super::markers`] preserves it.
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -104,6 +104,9 @@ pub struct DataStatus {
     /// Whether witnesses outside of this member's dispute have the data too. Not saved.
     #[serde(skip)]
     pub is_outvoted: bool,
+    /// The members that differ from all opponents too, and not from this member. Not saved.
+    #[serde(skip)]
+    pub allies: BTreeSet<u64>,
     /// Number of times that the database was replaced with a copy.
     pub generation: u64,
 }
@@ -163,9 +166,10 @@ impl DataStatus {
         !self.is_suspect() || self.is_disputed() && is_needed && !self.opponents.contains_key(&receiver)
     }
 
-    /// Returns whether a snapshot may replace the database. A disputed one may be the last good copy.
-    pub fn accepts_snapshot(&self) -> bool {
-        !self.is_disputed() || self.is_outvoted
+    /// Returns whether a snapshot of `sender` may replace the database. A disputed one may be the last good copy. An ally
+    /// does not have the data of an opponent, and [sends](DataStatus::sends_snapshot) only to regain a quorum.
+    pub fn accepts_snapshot(&self, sender: u64) -> bool {
+        !self.is_disputed() || self.is_outvoted || self.allies.contains(&sender)
     }
 }
 

@@ -131,6 +131,18 @@ impl Roster {
             .map(|(id, _)| *id)
     }
 
+    /// Returns the [`DataStatus::allies`] of `member`, which has the status `own`.
+    fn allies_of(&self, member: u64, own: &DataStatus) -> BTreeSet<u64> {
+        let is_ally = |id: u64, other: &DataStatus| {
+            let has_same_opponents = own.opponents.iter().all(|(id, at)| other.opponents.get(id) == Some(at));
+            id != member
+                && other.is_disputed()
+                && has_same_opponents
+                && !other.opponents.contains_key(&member)
+        };
+        self.statuses.iter().filter(|(id, other)| is_ally(**id, other)).map(|(id, _)| *id).collect()
+    }
+
     /// Returns the newest known generation of the database of `member`.
     fn generation_of(&self, member: u64) -> u64 {
         let recorded = self.statuses.values().filter_map(|other| other.opponents.get(&member).copied());
@@ -326,8 +338,12 @@ impl Comparison {
 
     /// Returns the data status of `member` that follows from its verdict.
     pub fn status_after(&self, member: u64) -> DataStatus {
-        let mut own =
-            DataStatus { opponents: BTreeMap::new(), is_outvoted: false, ..self.data_status(member) };
+        let mut own = DataStatus {
+            opponents: BTreeMap::new(),
+            is_outvoted: false,
+            allies: BTreeSet::new(),
+            ..self.data_status(member)
+        };
         let is_readable = self.readable == Some(member) || matches!(self.digests.get(&member), Some(Ok(_)));
         if own.condition == Condition::Unreadable && is_readable {
             own.condition = Condition::Sound;
@@ -347,6 +363,7 @@ impl Comparison {
             Verdict::Split(opponents) => {
                 own.opponents = opponents.into_iter().map(|id| (id, self.roster.generation_of(id))).collect();
                 own.is_outvoted = self.is_outvoted(member, &own);
+                own.allies = self.roster.allies_of(member, &own);
             }
             Verdict::Undecided => {}
         }
@@ -457,7 +474,7 @@ mod tests {
         for old in [member(1, 0, |own| own.first_request = Some(1)), member(1, 0, |_| ())] {
             let comparison = compare([old, empty(2), empty(3)]);
             assert!((1..=3).all(|id| comparison.status_after(id).is_disputed()));
-            assert!(!comparison.status_after(1).accepts_snapshot());
+            assert!(!comparison.status_after(1).accepts_snapshot(2));
         }
     }
 
@@ -485,11 +502,25 @@ mod tests {
     }
 
     #[test]
+    fn lagging_member_accepts_a_snapshot_of_one_that_has_the_same_lost_opponent() {
+        let accepts = |opponents: &[(u64, u64)]| {
+            let own = DataStatus { opponents: [(3, 0)].into(), ..DataStatus::default() };
+            let other =
+                DataStatus { opponents: opponents.iter().copied().collect(), ..DataStatus::default() };
+            let after = compare([(1, own, Digest::default()), (2, other, Digest::default())]).status_after(1);
+            [2, 3].map(|sender| after.accepts_snapshot(sender))
+        };
+        assert_eq!(accepts(&[(3, 0)]), [true, false]);
+        assert_eq!(accepts(&[]), [false, false], "it may have a copy of the opponent's data");
+        assert_eq!(accepts(&[(1, 0), (3, 0)]), [false, false]);
+    }
+
+    #[test]
     fn lagging_member_in_a_dispute_accepts_a_snapshot_only_if_it_has_seen_the_others_agree() {
         let lagging = |(id, data_status, _)| (id, data_status, Digest::default());
         let accepts = |opponent, third, learner| {
             let own = lagging(member(1, 0, |own| own.opponents = [(2, 0)].into()));
-            compare([own, opponent, third, learner]).status_after(1).accepts_snapshot()
+            compare([own, opponent, third, learner]).status_after(1).accepts_snapshot(2)
         };
         let (plain, copy) =
             (|id, keys| member(id, keys, |_| ()), |id| member(id, 9, |own| own.is_copy = true));

@@ -151,7 +151,7 @@ impl Process {
             self.out.push(Outgoing::Received { from, ok: false });
             return Ok(format!("refused a snapshot: {error:?}"));
         }
-        if !self.applier.database().data_status().accepts_snapshot() {
+        if !self.applier.database().data_status().accepts_snapshot(from) {
             self.out.push(Outgoing::Received { from, ok: false });
             return Ok("refused a snapshot during a dispute".into());
         }

@@ -194,7 +194,7 @@ impl Peers {
             Err(SnapshotError::Outdated) => return Err(self.refuse_old(message)),
             Err(SnapshotError::Invalid) => return Err(Rejected::InvalidSnapshot.into()),
         }
-        if !self.0.deps.files.database.data_status().accepts_snapshot() {
+        if !self.0.deps.files.database.data_status().accepts_snapshot(message.from.0) {
             return Err(ReceiveError::Save(CopyError::Suspect.to_string()));
         }
         log::info!(
