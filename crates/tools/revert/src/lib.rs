@@ -9,6 +9,7 @@
 mod apply;
 mod compare;
 mod error;
+pub mod export;
 pub mod history;
 mod import;
 mod objects;
