@@ -1,4 +1,4 @@
-//! `etcdctl ls` and `etcdctl import`, against Balsa and Go etcd.
+//! `etcdctl ls`, `export` and `import`, against Balsa and Go etcd.
 #![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use std::path::Path;
@@ -84,6 +84,10 @@ fn check_levels(sh: &Shell) {
         ("e --hex", r"\x65\x2f"),
         (r"'\xff'", r"\xff/\xff/"),
         (r"$'\xff\xff'", r"\xff\xff"),
+        ("-r /", "/r/a/1 /r/b /top"),
+        ("-r app", "app app/1 app/d/1 app/d/2"),
+        ("--recursive ap", "app app/1 app/d/1 app/d/2 apple"),
+        ("'app/*'", ""),
         ("missing", ""),
         ("--rev=1", ""),
     ] {
@@ -103,6 +107,7 @@ fn check_large_folder(sh: &Shell) {
     sh.write_dump("f", &keys, "v");
     sh.check("etcdctl import f; etcdctl put big/flat0 v", 0, &["Imported 2100 keys"]);
     assert_eq!(sh.ls("big"), "big/flat/ big/flat0");
+    assert!(sh.ls("-r big") == keys.join(" ") + " big/flat0");
     assert_eq!(sh.ls("big/flat | head -n 1"), keys[0]);
     assert_eq!(sh.json("etcdctl ls big/flat")["entries"].as_array().unwrap().len(), keys.len());
     // The first page is larger than the pipe, so the keys are deleted before the second one is read.
@@ -143,6 +148,49 @@ fn check_round_trip(sh: &Shell, exporter: &Path) {
     sh.check("etcdctl get i/b i/d", 0, &["i/b\nsecret", "i/c\nheld"]);
 }
 
+fn check_export(sh: &Shell) {
+    let lease = sh.run("etcdctl lease grant 3600").split(' ').nth(1).unwrap().to_owned();
+    sh.run(r"etcdctl put x/text $'größe\n'; etcdctl put x/$'\xff' $'\xfe'; etcdctl put x/empty ''");
+    sh.run(&format!("etcdctl put x/leased v --lease={lease}"));
+    sh.check("etcdctl export x/ > x.json", 0, &["Exported 3 keys", "Left out 1 key with a lease"]);
+    let expected = r#"{"format": 1, "keys": [
+  {"key": "x/empty", "value": ""},
+  {"key": "x/text", "value": "größe\n"},
+  {"key_base64": "eC//", "value_base64": "/g=="}
+]}
+"#;
+    assert_eq!(sh.run("cat x.json"), expected);
+
+    let revision = sh.revision();
+    sh.check("sed '3s/,$//' x.json | etcdctl import --replace-prefix x/ y/", 3, &["line 3", "comma"]);
+    sh.check("etcdctl import x.json --replace-prefix z/ y/", 3, &["line 2", "does not begin with z/"]);
+    sh.check("etcdctl import --replace-prefix x/ - < x.json", 128, &["two prefixes"]);
+    sh.check("etcdctl import --replace-prefix x/ --dry-run x.json", 128, &["two prefixes"]);
+    sh.check("etcdctl import --replace-prefix=x/ y x.json --dry-run", 0, &["x/x becomes yx", "ytext"]);
+    sh.check("etcdctl export missing", 0, &["\"keys\": [\n]}", "No key begins"]);
+    assert_eq!(sh.revision(), revision);
+
+    sh.check("etcdctl export x/ | etcdctl import --replace-prefix x/ y/", 0, &["Imported 3 keys"]);
+    sh.run("etcdctl del x/ --prefix; etcdctl export y/ | etcdctl import - --replace-prefix y/ x/");
+    sh.run("etcdctl export x/ | cmp - x.json");
+    sh.check("sed s/größe/new/ x.json | etcdctl import --overwrite", 0, &["1 overwritten, 2 unchanged"]);
+    sh.run(&format!("etcdctl export x/ --rev={revision} | cmp - x.json"));
+}
+
+fn check_large_export(sh: &Shell) {
+    sh.write_dump("f", (0..600).map(|n| format!("many/{n:03}")), &"v".repeat(2000));
+    sh.run("etcdctl import f; etcdctl export many/ > whole");
+    // The first pages are larger than the pipe, so the command in the middle runs before the last one is read.
+    let paused = |command: &str| {
+        format!("etcdctl export many/ | {{ read -r head; {command} > out; echo \"$head\"; cat; }} > copy")
+    };
+    sh.run(&format!("{}; cmp whole copy", paused("etcdctl del many/599")));
+
+    let compact = format!("etcdctl put a b > out; etcdctl compact {}", sh.revision() + 1);
+    sh.check(&format!("set -o pipefail; {}", paused(&compact)), 1, &["compacted", "incomplete"]);
+    sh.check("etcdctl import copy", 3, &["truncated"]);
+}
+
 fn check_batches(sh: &Shell) {
     sh.write_dump("large", (0..12).map(|n| format!("l/{n}")), &"v".repeat(100_000));
     sh.write_dump("huge", ["l/5-huge"], &"v".repeat(400_000));
@@ -163,8 +211,17 @@ fn check_permissions(sh: &Shell) {
     sh.write_dump("foreign", ["p/2", "s/1"], "v");
 
     sh.check("etcdctl import own --user=u:pw", 0, &["Imported 2 keys"]);
-    sh.check("etcdctl import readable --user=u:pw", 1, &["0 of 1 key", "another --user"]);
-    sh.check("etcdctl import foreign --user=u:pw", 1, &["Nothing was written"]);
+    sh.check("etcdctl import readable --user=u:pw", 1, &["0 of 1 key", "key q/1", "another --user"]);
+    sh.check("etcdctl import readable --user=u:pw --dry-run", 1, &["1 to create", "key q/1"]);
+    sh.check("etcdctl import readable --user=root:r --dry-run", 0, &["1 to create"]);
+    sh.check("etcdctl import own --user=u:pw --dry-run --replace-prefix '' p/", 0, &["2 to create"]);
+    sh.check(
+        "echo pw | etcdctl export p/ --user=u > mine; etcdctl import mine --user=u:pw",
+        0,
+        &["1 unchanged"],
+    );
+    assert!(sh.run("cat mine").starts_with('{'));
+    sh.check("etcdctl import foreign --user=u:pw", 1, &["key s/1", "Nothing was written"]);
     sh.check("etcdctl import - --user=u < own", 128, &["ETCDCTL_PASSWORD"]);
     assert_eq!(sh.ls("p --user=u:pw"), "p/1");
     assert_eq!(sh.ls("q --user=u:pw"), "");
@@ -205,6 +262,31 @@ fn import_restores_an_export_and_can_be_repeated() {
 }
 
 #[test]
+fn export_can_be_edited_and_copied_to_another_prefix() {
+    check_export(&Shell::balsa());
+}
+
+#[test]
+fn export_has_one_revision_or_is_invalid() {
+    check_large_export(&Shell::balsa());
+}
+
+#[test]
+#[ignore = "external: script"]
+fn ls_explains_on_a_terminal_that_it_has_no_wildcards() {
+    cluster::external::require_program("script");
+    let script = r#"script -qec "'$CTL' ls 'a/*'" /dev/null"#;
+    Shell::balsa().check(script, 0, &["no wildcard", "`etcdctl ls a/`"]);
+}
+
+#[test]
+fn import_reads_keys_one_by_one_if_transactions_are_small() {
+    let sh = Shell::start(&balsa(Path::new(ETCDCTL)), "--max-txn-ops=4");
+    sh.write_dump("f", (0..10).map(|n| format!("k{n}")), "v");
+    sh.check("etcdctl put k5 v; etcdctl import f", 0, &["9 created", "1 unchanged"]);
+}
+
+#[test]
 fn import_adapts_its_transactions() {
     check_batches(&Shell::balsa());
 }
@@ -219,8 +301,19 @@ fn user_needs_only_the_keys_that_are_listed_or_imported() {
 fn import_does_not_fill_the_database() {
     let sh = Shell::start(&balsa(Path::new(ETCDCTL)), "--quota-backend-bytes=2000000");
     sh.write_dump("f", (0..30).map(|n| format!("k{n}")), &"v".repeat(100_000));
-    sh.check("etcdctl import f", 1, &["database space exceeded"]);
+    sh.check("etcdctl import f --dry-run", 1, &["30 to create", "database space exceeded"]);
+    assert!(!sh.check("etcdctl import f", 1, &["database space exceeded"]).contains("again"));
     assert_eq!(sh.ls(""), "");
+}
+
+#[test]
+#[ignore = "slow: waits for free space"]
+fn import_stops_before_half_empty_pages_fill_the_database() {
+    let sh = Shell::start(&balsa(Path::new(ETCDCTL)), "--quota-backend-bytes=4000000");
+    sh.write_dump("f", (0..1500).map(|n| format!("k{n:04}")), &"v".repeat(2100));
+    sh.check("etcdctl import f --dry-run", 0, &["may need more space"]);
+    sh.check("etcdctl import f", 1, &["writing stopped after", "of 1500 keys"]);
+    assert_eq!(sh.run("etcdctl put other v; etcdctl alarm list"), "OK\n");
 }
 
 #[test]
@@ -231,6 +324,8 @@ fn ls_and_import_work_with_go_etcd() {
     check_levels(&sh);
     check_large_folder(&sh);
     check_round_trip(&sh, &go.etcdctl);
+    check_export(&sh);
+    check_large_export(&sh);
     check_batches(&sh);
     check_permissions(&sh);
 }

@@ -1,15 +1,20 @@
-//! `etcdctl import`: puts the keys that `etcdctl get -w json` has printed. It writes them as `revert` does.
+//! `etcdctl import`: puts the keys that `etcdctl export` or `get -w json` has printed. It writes them as `revert` does.
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
-use std::io::{IsTerminal, Read};
+use std::fs::File;
+use std::io::IsTerminal;
 use std::os::unix::ffi::OsStrExt;
+use std::sync::Once;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use bytes::Bytes;
 use cli::Format;
+use client::Client;
 use console::Key;
-use revert::{Action, Dump, Error, Outcome, Plan, Skip, Step, count_keys};
+use revert::{Action, Dump, DumpError, DumpOptions, Error, Outcome, Plan, Skip, Step, count_keys};
 use serde_json::json;
 
+use super::ls::unescape;
 use super::revert::{Ending, apply, rows_max};
 use crate::call::{Call, Session};
 use crate::command::{Command, DEFAULTS};
@@ -23,21 +28,29 @@ const AGAIN: &str = "To finish the import, run it again.";
 pub static COMMAND: Command = Command {
     usage: "import [options] <file or ->",
     group: help::KEY_VALUE,
-    about: "Put the keys that `get -w json` has printed",
-    details: "Put the keys that `etcdctl get -w json` has printed, from a file or stdin. This also works with Go etcd.\n\n  \
-              etcdctl get app/ --prefix -w json > app.json\n  \
-              etcdctl import app.json --endpoints=other:2379\n\n\
-              The whole file is checked in memory before the first write. It may hold the output of several commands.\n\
-              Only missing keys are created, unless you add --overwrite. Keys with a lease, in the file or in the\n\
-              cluster, are skipped. Such skipped keys are listed, and the exit code stays 0. It is 1 if a key is too\n\
-              large, or if another client changes it during the import.\n\n\
+    about: "Put the keys that `export` or `get -w json` has printed",
+    details: "Put the keys that `etcdctl export` or `etcdctl get -w json` has printed, from a file or stdin. This also works\n\
+              with Go etcd.\n\n  \
+              etcdctl export app/ > app.json\n  \
+              etcdctl import app.json --overwrite\n  \
+              etcdctl export app/ | etcdctl import --replace-prefix app/ copy/\n\n\
+              The whole file is checked before the first write. It may hold the output of several commands.\n\
+              Only missing keys are created, unless you add --overwrite. No key is deleted. Keys with a lease, in the\n\
+              file or in the cluster, are skipped. Such skipped keys are listed, and the exit code stays 0. It is 1 if\n\
+              a key is too large, or if another client changes it during the import.\n\n\
               The import is not atomic. To finish an interrupted one, run it again: equal keys are not rewritten.\n\
               --command-timeout applies to each request. Values are never printed.",
     flags: &[
-        flag("allow-empty-values", Kind::Bool, "false", "accept a file in which all values are empty"),
-        flag("dry-run", Kind::Bool, "false", "only show what would be written"),
+        flag("allow-empty-values", Kind::Bool, "false", "accept output of get in which all values are empty"),
+        flag(
+            "dry-run",
+            Kind::Bool,
+            "false",
+            "only show what would be written, and check space and permissions",
+        ),
         past::KUBERNETES_PREFIX,
         flag("overwrite", Kind::Bool, "false", "also replace values that are different in the cluster"),
+        flag("replace-prefix", Kind::Text, "", "two words, OLD NEW: write the keys with NEW instead of OLD"),
         flag("show", Kind::Uint, "20", "number of keys in each list (0: all)"),
     ],
     run: Some(|call| Box::pin(run(call))),
@@ -45,9 +58,14 @@ pub static COMMAND: Command = Command {
 };
 
 async fn run(mut call: Call) -> Result<(), Failure> {
-    let dump = read(&call)?;
+    let options = DumpOptions {
+        allow_empty_values: call.flags.is_on("allow-empty-values"),
+        replace_prefix: take_prefixes(&mut call)?,
+    };
+    let dump = read(&call, &options)?;
     let Session { client, style, .. } = call.bulk_session().await?;
     let flags = &call.flags;
+    let is_dry_run = flags.is_on("dry-run");
 
     let bar = terminal::progress::steps("comparing", dump.key_count() as u64);
     let mut plan =
@@ -55,67 +73,161 @@ async fn run(mut call: Call) -> Result<(), Failure> {
             .await
             .map_err(|error| with_note(explain(error), "Nothing was written."))?;
     drop(bar);
+    let has_writes = plan.writes().next().is_some();
+
+    let mut result = Ok(());
+    if is_dry_run && has_writes {
+        result = check(&client, &mut plan, flags)
+            .await
+            .map_err(|error| with_note(explain(error), "The import would fail."));
+    }
     plan.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
 
     let mut outcome = Outcome::default();
-    let mut result = Ok(());
-    if !flags.is_on("dry-run") && plan.writes().next().is_some() {
-        result = match apply(&client, &mut plan, &mut outcome, &mut Signals::with_hangup()?).await {
-            Ok(Ending::Complete) if outcome.skipped.is_empty() => Ok(()),
-            Ok(Ending::Complete) => {
-                let count = count_keys(outcome.skipped.len());
-                Err(Failure::new(
-                    code::GENERAL,
-                    format!("{count} could not be written; see the list of skipped keys"),
-                ))
-            }
-            Ok(Ending::Interrupted) => Err(with_note(Failure::new(code::INTERRUPTED, "interrupted"), AGAIN)),
-            Err(error) => Err(with_note(explain(error), AGAIN)),
-        };
+    if !is_dry_run && has_writes {
+        result = write(&client, &mut plan, &mut outcome, flags).await;
     }
 
     if style.format == Format::Json {
         print_json(&plan, &outcome);
     } else {
         print_lists(&plan, flags);
-        println!("{}", summary(&plan, &outcome, flags.is_on("dry-run")));
+        println!("{}", summary(&plan, &outcome, is_dry_run));
     }
     result
 }
 
-fn read(Call { flags, args, .. }: &Call) -> Result<Dump, Failure> {
+/// Returns both values of `--replace-prefix`, and removes the second from the arguments, where the parser has put it.
+fn take_prefixes(Call { flags, args, line }: &mut Call) -> Result<Option<(Bytes, Bytes)>, Failure> {
+    if !flags.changed("replace-prefix") {
+        return Ok(None);
+    }
+    let usage =
+        || Failure::args("give --replace-prefix once, with two prefixes, as in --replace-prefix app/ copy/");
+    let mut uses = (0..line.len()).filter(|at| line[*at].starts_with(b"--replace-prefix"));
+    let (Some(at), None) = (uses.next(), uses.next()) else { return Err(usage()) };
+    let (old, new) = match (line[at].strip_prefix(b"--replace-prefix="), &line[at + 1..]) {
+        (Some(old), [new, ..]) => (Bytes::copy_from_slice(old), new),
+        (None, [old, new, ..]) => (old.clone(), new),
+        _ => return Err(usage()),
+    };
+    let position = args.iter().position(|arg| arg == new && arg != "-").ok_or_else(usage)?;
+    args.remove(position);
+
+    let old = unescape(&old);
+    let new = unescape(new);
+    if !old.is_empty() && !new.is_empty() && old.ends_with(b"/") != new.ends_with(b"/") {
+        let example = |prefix: &[u8]| Key([prefix, b"x"].concat().into());
+        eprintln!("Warning: only one prefix ends with \"/\", so {} becomes {}", example(&old), example(&new));
+    }
+    Ok(Some((old, new)))
+}
+
+fn read(Call { flags, args, .. }: &Call, options: &DumpOptions) -> Result<Dump, Failure> {
     let path: &[u8] = match &args[..] {
         [path] => path,
         [] if !std::io::stdin().is_terminal() => b"-",
+        _ if options.replace_prefix.is_some() => {
+            return Err(Failure::args(
+                "import command needs --replace-prefix OLD NEW and one file, or - for stdin",
+            ));
+        }
         _ => return Err(Failure::args("import command needs one file, or - for stdin")),
     };
-    let (name, bytes) = if path == b"-" {
-        refuse_password_prompt(flags.clone())?;
-        let mut bytes = Vec::new();
-        let result = cli::stdio::input().read_to_end(&mut bytes);
-        ("stdin".to_owned(), result.map(|_| bytes))
+    let (name, result) = if path == b"-" {
+        if would_prompt(flags)? {
+            return Err(Failure::args(
+                "stdin cannot hold both the keys and the password; set ETCDCTL_PASSWORD, or give a file",
+            ));
+        }
+        // There is no spinner, because `export` may show its own progress on the same terminal.
+        ("stdin".to_owned(), Dump::parse(&mut *cli::stdio::input(), options))
     } else {
-        (golang::quote(path), std::fs::read(OsStr::from_bytes(path)))
+        let file = File::open(OsStr::from_bytes(path)).map_err(DumpError::Read);
+        let _progress = terminal::progress::spinner("checking");
+        (golang::quote(path), file.and_then(|mut file| Dump::parse(&mut file, options)))
     };
-    let bytes = bytes.map_err(|error| {
-        Failure::args(format!("cannot read {name}: {}; give a readable file", golang::io_error(&error)))
-    })?;
-
-    let _progress = terminal::progress::spinner("checking");
-    Dump::parse(bytes, flags.is_on("allow-empty-values"))
-        .map_err(|error| Failure::new(code::BAD_INPUT, format!("cannot import {name}: {error}")))
+    result.map_err(|error| match error {
+        DumpError::Read(error) => {
+            Failure::args(format!("cannot read {name}: {}; give a readable file", golang::io_error(&error)))
+        }
+        DumpError::Refused(text) => Failure::new(code::BAD_INPUT, format!("cannot import {name}: {text}")),
+    })
 }
 
-fn refuse_password_prompt(mut flags: Flags) -> Result<(), Failure> {
+/// Returns whether connecting would ask for a password.
+pub fn would_prompt(flags: &Flags) -> Result<bool, Failure> {
+    let mut flags = flags.clone();
     global::from_environment(&mut flags, false)?;
     let user = flags.text("user");
     let has_secret = ["password", "auth-jwt-token"].iter().any(|name| !flags.text(name).is_empty());
-    if user.is_empty() || user.contains(':') || has_secret {
+    Ok(!user.is_empty() && !user.contains(':') && !has_secret)
+}
+
+/// Makes the checks that need no write.
+async fn check(client: &Client, plan: &mut Plan, flags: &Flags) -> Result<(), Error> {
+    if let Some(key) = plan.first_large_key() {
+        let key = Key(key.clone());
+        plan.warnings
+            .push(format!("{key} is too large, unless the members have a raised --max-request-bytes"));
+    }
+    check_permissions(client, plan, flags).await?;
+    plan.preview_room(client).await
+}
+
+/// Passes if the user comes from a certificate or a token, because then its name is unknown.
+async fn check_permissions(client: &Client, plan: &Plan, flags: &Flags) -> Result<(), Error> {
+    let user = flags.text("user");
+    if user.is_empty() || !flags.text("auth-jwt-token").is_empty() {
         return Ok(());
     }
-    Err(Failure::args(
-        "stdin cannot hold both the keys and the password; set ETCDCTL_PASSWORD, or give a file",
-    ))
+    let name = match user.split_once(':') {
+        Some((name, _)) if flags.text("password").is_empty() => name,
+        _ => user,
+    };
+    plan.check_permissions(client, name).await
+}
+
+async fn write(
+    client: &Client,
+    plan: &mut Plan,
+    outcome: &mut Outcome,
+    flags: &Flags,
+) -> Result<(), Failure> {
+    plan.on_retry = report_retry;
+    let error = match apply(client, plan, outcome, &mut Signals::with_hangup()?).await {
+        Ok(Ending::Complete) if outcome.skipped.is_empty() => return Ok(()),
+        Ok(Ending::Complete) => {
+            let count = count_keys(outcome.skipped.len());
+            let text = format!("{count} could not be written; see the list of skipped keys");
+            return Err(Failure::new(code::GENERAL, text));
+        }
+        Ok(Ending::Interrupted) => {
+            return Err(with_note(Failure::new(code::INTERRUPTED, "interrupted"), AGAIN));
+        }
+        Err(error) => error,
+    };
+
+    if error.is_transient() {
+        return Err(with_note(explain(error), AGAIN));
+    }
+    if error.is_denied() {
+        check_permissions(client, plan, flags).await.map_err(explain)?;
+    }
+    let key = |at: usize| Key(plan.steps[at].key.clone());
+    let note = match outcome.failed[..] {
+        [] => return Err(explain(error)),
+        [only] => format!("The refused key is {}.", key(only)),
+        [first, .., last] => {
+            format!("The refused transaction has keys from {} to {}.", key(first), key(last))
+        }
+    };
+    Err(with_note(explain(error), &note))
+}
+
+fn report_retry(error: &Error) {
+    static REPORTED: Once = Once::new();
+    REPORTED.call_once(|| eprintln!("Warning: the cluster does not respond: {error}; retrying"));
 }
 
 fn count(plan: &Plan, action: Action) -> usize {
@@ -196,7 +308,7 @@ fn explanation(skip: Skip) -> &'static str {
 fn explain(error: Error) -> Failure {
     let advice = if error.is_denied() {
         "the user must be permitted to read and write the keys of the file. Grant that, or give another --user"
-    } else if error.is_over_quota() && !matches!(error, Error::NoSpace) {
+    } else if error.is_over_quota() && matches!(error, Error::Cluster(_)) {
         "raise the quota, or see `etcdctl diagnostic` for how to make room"
     } else {
         return super::revert::explain(error);
@@ -204,6 +316,7 @@ fn explain(error: Error) -> Failure {
     Failure::new(code::GENERAL, format!("{error}; {advice}"))
 }
 
-fn with_note(Failure { code, text }: Failure, note: &str) -> Failure {
+/// Adds a line to the text of a failure.
+pub fn with_note(Failure { code, text }: Failure, note: &str) -> Failure {
     Failure::new(code, format!("{}\n{note}", text.unwrap_or_default()))
 }

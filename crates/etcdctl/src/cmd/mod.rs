@@ -12,6 +12,7 @@ mod diagnostic;
 mod downgrade;
 mod elect;
 mod endpoint;
+mod export;
 mod get;
 mod help;
 mod import;
@@ -50,6 +51,7 @@ pub static ROOT: Command = Command {
         &del::COMMAND,
         &txn::COMMAND,
         &ls::COMMAND,
+        &export::COMMAND,
         &import::COMMAND,
         &revert::COMMAND,
         &compaction::COMMAND,

@@ -35,6 +35,7 @@ impl Plan {
             unchanged: 0,
             warnings: Vec::new(),
             target,
+            on_retry: |_| {},
             selection,
             spool: Spool::new(),
         };

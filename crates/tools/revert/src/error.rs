@@ -20,6 +20,15 @@ pub enum Error {
         "database space exceeded with these keys, so none was written; `etcdctl diagnostic` says how to make room"
     )]
     NoSpace,
+    /// The remaining keys would fill the database. Has the number of keys that were written.
+    #[error(
+        "database space exceeded with more keys, so writing stopped after {}; `etcdctl diagnostic` says how to make room",
+        crate::count_keys(*.0)
+    )]
+    NoSpaceLeft(usize),
+    /// The user may not read or write this key.
+    #[error("etcdserver: permission denied for the key {0}")]
+    Denied(String),
     /// Any other error. The text says what to do.
     #[error("{0}")]
     Failed(String),
@@ -38,7 +47,7 @@ impl Error {
     /// Returns whether the quota of the database or of a prefix has no room for the keys.
     pub fn is_over_quota(&self) -> bool {
         match self {
-            Error::NoSpace => true,
+            Error::NoSpace | Error::NoSpaceLeft(_) => true,
             Error::Cluster(error) => error.kind() == client::ErrorKind::QuotaExceeded,
             _ => false,
         }
@@ -57,7 +66,7 @@ impl Error {
 
     /// Returns whether the user lacks a permission.
     pub fn is_denied(&self) -> bool {
-        self.has_kind(client::ErrorKind::PermissionDenied)
+        matches!(self, Error::Denied(_)) || self.has_kind(client::ErrorKind::PermissionDenied)
     }
 
     /// Returns whether the same request may succeed later. A write may have taken effect nevertheless.

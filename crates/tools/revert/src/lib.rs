@@ -4,7 +4,7 @@
 //!
 //! `history` helps to find the moment, and `read` opens its [`State`]. `compare` turns that and the present into a
 //! [`Plan`], which `objects` adapts to Kubernetes, `preview` shows and `apply` writes. `import` makes a plan from a
-//! [`Dump`] instead, for `etcdctl import`.
+//! [`Dump`] instead, for `etcdctl import`, and `export` writes such a file.
 
 mod apply;
 mod compare;
@@ -21,7 +21,7 @@ mod spool;
 
 pub use apply::Outcome;
 pub use error::{Error, Result};
-pub use import::Dump;
+pub use import::{Dump, DumpError, DumpOptions};
 pub use plan::{Action, Options, Plan, Skip, Step};
 pub use read::{Backup, Exported, KeyRange, Scan, SnapshotFile, State};
 pub use selection::{Keys, Selection, shell_word};

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::objects::{Object, Position};
 use crate::spool::{Spool, Stored};
-use crate::{Result, Selection};
+use crate::{Error, Result, Selection};
 
 /// What a revert may do besides creating missing keys.
 #[derive(Clone, Default, Deserialize)]
@@ -201,6 +201,8 @@ pub struct Plan {
     pub target: String,
     /// What the user should know before the keys are written.
     pub warnings: Vec<String>,
+    /// Is called when a request of [`Plan::apply`] has failed and will be retried.
+    pub on_retry: fn(&Error),
     pub(crate) selection: Selection,
     pub(crate) spool: Spool,
 }

@@ -1,4 +1,5 @@
 //! Writes a plan. Each transaction requires that its keys are as in the preview, so it can safely be sent again.
+mod room;
 mod rounds;
 mod undo;
 
@@ -9,18 +10,14 @@ use client::{Client, range};
 use futures_util::future::join_all;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::request_op::Request::{RequestDeleteRange, RequestPut};
-use proto::etcdserverpb::{
-    Compare, DeleteRangeRequest, PutRequest, RequestOp, StatusRequest, TxnRequest, TxnResponse,
-};
+use proto::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest, TxnResponse};
 
+use self::room::Room;
 use self::rounds::Limits;
 use crate::{Action, Error, Plan, Result, Skip, State, Step, objects};
 
 /// Enough for an election.
 const ATTEMPTS_MAX: usize = 6;
-const ROOM_CHECKS_MAX: usize = 10;
-/// What the database stores besides a key and its value.
-const RECORD_BYTES: usize = 60;
 const PAUSE_BEFORE_ATTEMPT: Duration = Duration::from_secs(1);
 
 /// What has been written so far.
@@ -36,6 +33,8 @@ pub struct Outcome {
     pub skipped: Vec<usize>,
     /// The positions of objects that were deleted again right after they were written.
     pub removed: Vec<usize>,
+    /// The positions of the steps in the transaction that has failed.
+    pub failed: Vec<usize>,
 }
 
 impl Plan {
@@ -47,37 +46,16 @@ impl Plan {
         outcome: &mut Outcome,
         advance: impl FnMut(usize) -> bool,
     ) -> Result<()> {
-        self.check_room(client).await?;
+        let room = Room::for_plan(self, client).await?;
         let present = State::of_cluster(client);
         let start = present.latest_revision(&self.selection.bounds().0).await?;
         let is_complete =
-            Writer { start, plan: self, client, outcome, limits: Limits::DEFAULT }.run(advance).await;
+            Writer { start, plan: self, client, outcome, room, limits: Limits::DEFAULT }.run(advance).await;
         outcome.foreign = self.find_foreign(&present, &outcome.revisions).await.ok().flatten();
         if is_complete? {
             outcome.removed = objects::find_removed(self, &present).await?;
         }
         Ok(())
-    }
-
-    /// Refuses to fill the database, which would stop all writers. After a compaction, the space takes a moment to return.
-    async fn check_room(&self, client: &Client) -> Result<()> {
-        let sizes = self
-            .writes()
-            .filter(|step| step.puts())
-            .map(|step| step.key.len() + step.past.len + RECORD_BYTES);
-        // Pages are not filled to their end.
-        let bytes = sizes.sum::<usize>() as i64 * 11 / 10;
-        for _ in 0..ROOM_CHECKS_MAX {
-            // Not each user may ask, and etcd 3.5 does not tell its quota.
-            let Ok(status) = client.status(StatusRequest::default()).await else { return Ok(()) };
-            let is_full = (1..status.db_size_in_use + bytes).contains(&status.db_size_quota)
-                || status.errors.iter().any(|error| error.trim_end().ends_with("NOSPACE"));
-            if !is_full || bytes == 0 {
-                return Ok(());
-            }
-            tokio::time::sleep(PAUSE_BEFORE_ATTEMPT).await;
-        }
-        Err(Error::NoSpace)
     }
 }
 
@@ -85,6 +63,7 @@ struct Writer<'a> {
     plan: &'a mut Plan,
     client: &'a Client,
     outcome: &'a mut Outcome,
+    room: Room,
     limits: Limits,
     /// The revision of the cluster before the first transaction.
     start: i64,
@@ -100,7 +79,8 @@ impl Writer<'_> {
             if std::mem::replace(&mut wave, self.plan.steps[*first].position.wave) < wave {
                 tokio::time::sleep(objects::REACTION_TIME).await;
             }
-            let (waiting, round) = (queue.len(), rounds::take(self.plan, &mut queue, &self.limits));
+            let waiting = queue.len();
+            let round = self.take_round(&mut queue).await?;
             let round = self.without_hazards(round).await?;
             rounds::put_back(&mut queue, self.write(round).await?);
             if !advance(waiting - queue.len()) {
@@ -108,6 +88,26 @@ impl Writer<'_> {
             }
         }
         Ok(true)
+    }
+
+    /// Takes the next round, or as much of it as fits into the database.
+    async fn take_round(&mut self, queue: &mut VecDeque<usize>) -> Result<Vec<Vec<usize>>> {
+        let mut limits = self.limits;
+        let mut checks_left = room::CHECKS_MAX;
+        while checks_left > 0 {
+            let round = rounds::take(self.plan, queue, &limits);
+            let steps = round.concat();
+            if self.room.admits(self.plan, self.client, &steps).await {
+                return Ok(round);
+            }
+            limits.keys = steps.len().div_ceil(2);
+            if steps.len() == 1 {
+                checks_left -= 1;
+                tokio::time::sleep(room::PAUSE_BETWEEN_CHECKS).await;
+            }
+            rounds::put_back(queue, steps);
+        }
+        Err(if self.outcome.written == 0 { Error::NoSpace } else { Error::NoSpaceLeft(self.outcome.written) })
     }
 
     async fn without_hazards(&mut self, mut round: Vec<Vec<usize>>) -> Result<Vec<Vec<usize>>> {
@@ -156,7 +156,10 @@ impl Writer<'_> {
         };
         for number in 1..ATTEMPTS_MAX {
             match attempt().await {
-                Err(error) if error.is_transient() => tokio::time::sleep(PAUSE_BEFORE_ATTEMPT).await,
+                Err(error) if error.is_transient() => {
+                    (self.plan.on_retry)(&error);
+                    tokio::time::sleep(PAUSE_BEFORE_ATTEMPT).await;
+                }
                 result => return (result, number > 1),
             }
         }
@@ -182,7 +185,10 @@ impl Writer<'_> {
             [_, _, ..] if is_of_lease => {
                 return Box::pin(self.write(batch.iter().map(|at| vec![*at]).collect())).await;
             }
-            _ => return Err(error),
+            _ => {
+                self.outcome.failed = batch;
+                return Err(error);
+            }
         }
         Ok(batch.into_iter().filter(|at| self.plan.steps[*at].skip.is_none()).collect())
     }

@@ -7,6 +7,7 @@ use std::collections::{HashSet, VecDeque};
 use crate::{Plan, Step};
 
 /// The limits of a round. They shrink if the cluster refuses a transaction.
+#[derive(Clone, Copy)]
 pub struct Limits {
     pub keys: usize,
     pub bytes: usize,

@@ -1,171 +1,221 @@
-//! Parses the output of `etcdctl get -w json`, and the responses of the JSON gateway to range requests.
-use std::collections::BTreeMap;
+//! The keys of a file. Values go to the spool, and all that grows with the number of keys is allocated fallibly.
+use std::ops::Range;
 
-use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use kubernetes::printable_line;
-use serde::Deserialize;
-use serde::de::IgnoredAny;
-use serde_json::Value;
-use serde_json::error::Category;
 
-const ADVICE: &str = "create the file with `etcdctl get PREFIX --prefix -w json`";
+use super::entry::Entry;
+use crate::spool::{Spool, Stored};
+
+pub const OUT_OF_MEMORY: &str =
+    "the keys do not fit in memory; export and import them in parts, prefix by prefix";
+
+/// How a file is read.
+#[derive(Default)]
+pub struct DumpOptions {
+    /// Accepts output of `get` without any value, although `get --keys-only` prints the same.
+    pub allow_empty_values: bool,
+    /// The prefix that all keys must have, and its replacement.
+    pub replace_prefix: Option<(Bytes, Bytes)>,
+}
 
 /// The keys of a file.
-#[derive(Default)]
 pub struct Dump {
-    pub(super) records: BTreeMap<Bytes, Record>,
+    /// All keys, one after the other.
+    keys: Bytes,
+    /// Sorted by key, without duplicates.
+    pub(super) records: Vec<Record>,
+    pub(super) spool: Spool,
     pub(super) warnings: Vec<String>,
 }
 
-#[derive(PartialEq)]
 pub(super) struct Record {
-    pub value: Bytes,
+    /// The position in [`Dump::keys`].
+    pub key: Range<usize>,
+    pub value: Stored,
     pub has_lease: bool,
-}
-
-/// Unknown fields are refused, because the output of other commands would look like an empty range.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Document {
-    header: Option<IgnoredAny>,
-    kvs: Option<Vec<Pair>>,
-    more: Option<bool>,
-    count: Option<Value>,
-}
-
-/// Unknown fields are refused, because a misspelled `value` would look like an empty one.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Pair {
-    key: Base64,
-    value: Option<Base64>,
-    lease: Option<Value>,
-    #[serde(rename = "create_revision", alias = "createRevision")]
-    _create_revision: Option<IgnoredAny>,
-    #[serde(rename = "mod_revision", alias = "modRevision")]
-    _mod_revision: Option<IgnoredAny>,
-    #[serde(rename = "version")]
-    _version: Option<IgnoredAny>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(try_from = "String")]
-struct Base64(Bytes);
-
-impl TryFrom<String> for Base64 {
-    type Error = base64::DecodeError;
-
-    fn try_from(text: String) -> Result<Base64, Self::Error> {
-        BASE64_STANDARD.decode(text).map(|bytes| Base64(bytes.into()))
-    }
+    line: usize,
 }
 
 impl Dump {
-    /// Parses one or more documents. An error says what to do, and has no values.
-    ///
-    /// A document without any value needs `allow_empty_values`, because `get --keys-only` prints the same.
-    pub fn parse(bytes: Vec<u8>, allow_empty_values: bool) -> Result<Dump, String> {
-        let text = decode(bytes)?;
-        if text.trim().is_empty() {
-            return Err(format!("it is empty; {ADVICE}"));
-        }
-
-        let mut dump = Dump::default();
-        let mut has_count = false;
-        let mut has_more = false;
-        for document in serde_json::Deserializer::from_str(&text).into_iter::<Document>() {
-            let Document { header, kvs, more, count } = document.map_err(|error| describe(&error))?;
-            if header.is_none() && kvs.is_none() {
-                return Err(format!("it has no field \"kvs\"; {ADVICE}"));
-            }
-            has_count |= is_nonzero(count.as_ref());
-            has_more |= more == Some(true);
-            dump.add(kvs.unwrap_or_default(), allow_empty_values)?;
-        }
-
-        if dump.records.is_empty() {
-            if has_count {
-                return Err(format!("it has a count but no keys, as after --count-only; {ADVICE}"));
-            }
-            dump.warnings.push("the file has no keys; check that `etcdctl get` had --prefix".into());
-        }
-        if has_more {
-            let text =
-                "the file may have only a part of its range; for all keys, run `etcdctl get` without --limit";
-            dump.warnings.push(text.into());
-        }
-        Ok(dump)
-    }
-
     /// Returns the number of distinct keys.
     pub fn key_count(&self) -> usize {
         self.records.len()
     }
 
-    fn add(&mut self, pairs: Vec<Pair>, allow_empty_values: bool) -> Result<(), String> {
-        let has_values = pairs.iter().flat_map(|pair| &pair.value).any(|value| !value.0.is_empty());
-        for Pair { key: Base64(key), value, lease, .. } in pairs {
-            let record = Record { value: value.unwrap_or_default().0, has_lease: is_nonzero(lease.as_ref()) };
-            if key.is_empty() {
-                return Err("it has an empty key, which etcd does not permit; remove that entry".into());
-            }
-            if !has_values && !record.has_lease && !allow_empty_values {
-                return Err(format!(
-                    "the list with the key {} has no values; run `etcdctl get` without --keys-only, or add \
-                     --allow-empty-values if they are really empty",
-                    printable_line(&key)
-                ));
-            }
-            if self.records.get(&key).is_some_and(|earlier| *earlier != record) {
-                return Err(format!(
-                    "the key {} occurs twice with different contents; remove one, or import the parts one by one",
-                    printable_line(&key)
-                ));
-            }
-            self.records.insert(key, record);
+    pub(super) fn key(&self, record: &Record) -> Bytes {
+        self.keys.slice(record.key.clone())
+    }
+}
+
+/// Collects the entries of a file.
+pub(super) struct Builder<'a> {
+    pub options: &'a DumpOptions,
+    keys: Vec<u8>,
+    records: Vec<Record>,
+    spool: Spool,
+}
+
+impl<'a> Builder<'a> {
+    pub fn new(options: &'a DumpOptions) -> Builder<'a> {
+        Builder { options, keys: Vec::new(), records: Vec::new(), spool: Spool::new() }
+    }
+
+    pub fn add(&mut self, entry: &Entry, line: usize) -> Result<(), String> {
+        let (old, new): (&[u8], &[u8]) = match &self.options.replace_prefix {
+            Some((old, new)) => (old, new),
+            None => (b"", b""),
+        };
+        let Some(rest) = entry.key.strip_prefix(old) else {
+            return Err(format!(
+                "line {line}: the key {} does not begin with {}; correct --replace-prefix, or export only that prefix",
+                printable_line(&entry.key),
+                printable_line(old)
+            ));
+        };
+        let key_len = new.len() + rest.len();
+        if entry.key.is_empty() || key_len == 0 {
+            return Err(format!(
+                "line {line}: the key is empty, which etcd does not permit; remove that entry"
+            ));
         }
+
+        self.keys.try_reserve(key_len).and(self.records.try_reserve(1)).map_err(|_| OUT_OF_MEMORY)?;
+        let key = self.keys.len()..self.keys.len() + key_len;
+        self.keys.extend_from_slice(new);
+        self.keys.extend_from_slice(rest);
+        let value = self.spool.add(&entry.value).map_err(|error| error.to_string())?;
+        self.records.push(Record { key, value, has_lease: entry.has_lease, line });
         Ok(())
     }
-}
 
-fn decode(bytes: Vec<u8>) -> Result<String, String> {
-    if bytes.starts_with(b"\x1f\x8b") {
-        return Err("it is compressed; run `gzip -dc FILE | etcdctl import -`".into());
-    }
-    let mut text = golang::yaml::decode(bytes).map_err(|error| {
-        format!("line {} is not text; {ADVICE}. For a snapshot, use `etcdctl revert --snapshot`", error.line)
-    })?;
-    // Each of several joined files can begin with a byte order mark, or with the prompt that `get --user` prints on
-    // stdout. Neither can be part of base64.
-    for noise in ["\u{feff}", "Password: "] {
-        if text.contains(noise) {
-            text = text.replace(noise, "");
+    /// Sorts the keys. A key may occur twice with the same contents, as in exports whose prefixes overlap.
+    pub fn finish(self) -> Result<Dump, String> {
+        let Builder { keys, mut records, spool, .. } = self;
+        let key = |record: &Record| &keys[record.key.clone()];
+        let value = |record: &Record| spool.get(record.value).map_err(|error| error.to_string());
+        records.sort_unstable_by_key(|record| (key(record), record.line));
+
+        for (first, second) in records.iter().zip(records.iter().skip(1)) {
+            if key(first) == key(second)
+                && (first.has_lease != second.has_lease || value(first)? != value(second)?)
+            {
+                return Err(format!(
+                    "line {}: the key {} is also in line {}, with other contents; remove one",
+                    second.line,
+                    printable_line(key(first)),
+                    first.line
+                ));
+            }
         }
+        records.dedup_by_key(|record| key(record));
+        Ok(Dump { keys: keys.into(), records, spool, warnings: Vec::new() })
     }
-    Ok(text)
-}
-
-/// The gateway prints numbers as strings, and `jq` may print large ones as floats.
-fn is_nonzero(number: Option<&Value>) -> bool {
-    number.is_some_and(|number| number.as_f64() != Some(0.0) && number.as_str() != Some("0"))
-}
-
-/// Replaces the message of the parser, which can quote a value.
-fn describe(error: &serde_json::Error) -> String {
-    let problem = match error.classify() {
-        Category::Eof => "the JSON is truncated",
-        Category::Data => r#"expected {"kvs":[{"key":BASE64,"value":BASE64}]}"#,
-        Category::Syntax | Category::Io => "this is not JSON",
-    };
-    format!("line {}, column {}: {problem}; {ADVICE}", error.line(), error.column())
 }
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+    use serde_json::Value;
+
     use super::*;
+    use crate::DumpError;
+    use crate::export::Encoder;
 
     const PLAIN: &str = r#"{"header":{"revision":4},"kvs":[{"key":"YQ==","version":1,"value":"MQ=="},{"key":"Yg=="},{"key":"Yw==","lease":7}],"count":3}"#;
+    const EXPORT: &str = r#"{"format": 1, "keys": [
+  {"key": "a/1", "value": "secret"},
+  {"key": "a/2", "value_base64": "/w=="},
+  {"key": "a/3", "value": ""}
+]}"#;
+
+    type Pairs = Vec<(Vec<u8>, Vec<u8>)>;
+
+    fn parse(mut bytes: &[u8], options: &DumpOptions) -> Result<Dump, String> {
+        Dump::parse(&mut bytes, options).map_err(|error| match error {
+            DumpError::Refused(text) => text,
+            DumpError::Read(error) => panic!("{error}"),
+        })
+    }
+
+    fn pairs(dump: &Dump) -> Pairs {
+        let pair = |record: &Record| (dump.key(record).to_vec(), dump.spool.get(record.value).unwrap());
+        dump.records.iter().map(pair).collect()
+    }
+
+    fn round_trip(pairs_in: &Pairs) -> Pairs {
+        let mut encoder = Encoder::default();
+        let mut file = Vec::new();
+        pairs_in.iter().for_each(|(key, value)| encoder.add(key, value, &mut file));
+        encoder.finish(&mut file);
+        pairs(&parse(&file, &DumpOptions::default()).unwrap())
+    }
+
+    fn bytes() -> impl Strategy<Value = Vec<u8>> {
+        prop_oneof![any::<String>().prop_map(String::into_bytes), any::<Vec<u8>>()]
+    }
+
+    proptest! {
+        #[test]
+        fn export_is_read_back_exactly(mut keys in prop::collection::btree_map(bytes(), bytes(), 0..10)) {
+            keys.remove(&Vec::new());
+            let keys = Vec::from_iter(keys);
+            prop_assert_eq!(round_trip(&keys), keys);
+        }
+    }
+
+    #[test]
+    fn noise_within_a_value_is_kept() {
+        let keys = vec![(b"Password: ".to_vec(), "\u{feff}Password: x".into())];
+        assert_eq!(round_trip(&keys), keys);
+    }
+
+    #[test]
+    fn mistakes_in_an_edited_export_are_refused_with_their_line() {
+        for (right, wrong, line, cause) in [
+            ("1,", "2,", 1, "reads only"),
+            ("keys", "Keys", 1, "unknown field"),
+            (r#"secret"},"#, r#"secret"}"#, 2, "comma"),
+            (r#"secret"},"#, r#"secret","#, 3, "not JSON"),
+            (r#"secret""#, "secret", 2, "closing quote"),
+            ("secret", r#"a "secret" b"#, 2, "write a quote"),
+            ("secret", r"C:\secret", 2, "backslash"),
+            (r#""secret""#, "'secret'", 2, "straight double quotes"),
+            (r#""secret""#, "8080", 2, "must be a string"),
+            (r#""secret""#, "null", 2, "must be a string"),
+            (r#""secret""#, r#""secret", "value": "b""#, 2, "occurs twice"),
+            (r#""secret""#, r#""secret", "value_base64": """#, 2, "only one"),
+            (r#", "value": "secret""#, "", 2, "is missing"),
+            (r#""value": "secret""#, r#""valeu": "secret""#, 2, "unknown field"),
+            (r#"{"key": "a/1", "value": "secret"}"#, r#""secret""#, 2, "list of entries"),
+            ("a/1", "", 2, "key is empty"),
+            ("/w==", "secret!", 3, "not base64"),
+            (r#"  {"key": "a/2""#, "<<<<<<< HEAD\n", 3, "not JSON"),
+            ("a/3", "a/1", 4, "also in line 2"),
+            (r#"""}"#, r#"""},"#, 4, "last comma"),
+            ("\n]}", "\n", 4, "truncated"),
+            ("]}", "]}\n,", 6, "follows the end"),
+        ] {
+            let error =
+                parse(EXPORT.replacen(right, wrong, 1).as_bytes(), &DumpOptions::default()).err().unwrap();
+            let is_right = error.starts_with(&format!("line {line}")) && error.contains(cause);
+            assert!(is_right && !error.contains("secret"), "{wrong}: {error}");
+        }
+    }
+
+    #[test]
+    fn prefix_is_replaced_in_all_keys_or_the_file_is_refused() {
+        let replace = |old: &'static str, new: &'static str| {
+            let options =
+                DumpOptions { replace_prefix: Some((old.into(), new.into())), ..DumpOptions::default() };
+            parse(EXPORT.as_bytes(), &options).map(|dump| pairs(&dump).remove(0).0)
+        };
+        assert_eq!(replace("a/", "b/c/").unwrap(), b"b/c/1");
+        assert_eq!(replace("", "b/").unwrap(), b"b/a/1");
+        assert_eq!(replace("a/", "").unwrap(), b"1");
+        assert!(replace("a/1", "b").unwrap_err().starts_with("line 3: the key a/2 does not begin"));
+        assert!(replace("a/1", "").unwrap_err().starts_with("line 2: the key is empty"));
+    }
 
     #[test]
     fn all_forms_of_a_dump_have_the_same_keys() {
@@ -181,9 +231,11 @@ mod tests {
             (PLAIN.to_owned() + r#"{"header":{}}"#).into(),
         ];
         for form in forms {
-            let dump = Dump::parse(form, false).unwrap();
-            let records =
-                dump.records.iter().map(|(key, record)| (key[0], record.value.to_vec(), record.has_lease));
+            let dump = parse(&form, &DumpOptions::default()).unwrap();
+            let records = pairs(&dump)
+                .into_iter()
+                .zip(&dump.records)
+                .map(|((key, value), record)| (key[0], value, record.has_lease));
             assert_eq!(
                 Vec::from_iter(records),
                 [(b'a', vec![b'1'], false), (b'b', vec![], false), (b'c', vec![], true)]
@@ -194,8 +246,12 @@ mod tests {
 
     #[test]
     fn every_truncation_is_refused() {
-        for len in 0..PLAIN.len() {
-            assert!(Dump::parse(PLAIN[..len].into(), true).is_err(), "{len}");
+        let options = DumpOptions { allow_empty_values: true, ..DumpOptions::default() };
+        for file in [PLAIN.as_bytes(), EXPORT.as_bytes()] {
+            assert!(parse(file, &options).is_ok());
+            for len in 0..file.len() {
+                assert!(parse(&file[..len], &options).is_err(), "{len}");
+            }
         }
     }
 
@@ -204,17 +260,17 @@ mod tests {
         for (text, cause) in [
             ("key\nsecret\n", "not JSON"),
             ("{}", "no field"),
-            (r#""secret""#, "expected"),
-            (r#"[{"kvs":[]}]"#, "expected"),
+            (r#""secret""#, "not JSON"),
+            (r#"[{"kvs":[]}]"#, "not JSON"),
             (r#"{"header":{},"members":[]}"#, "expected"),
             (r#"{"header":{},"count":2}"#, "--count-only"),
             (r#"{"kvs":[{"key":"YQ=="}]}"#, "--keys-only"),
-            (r#"{"kvs":[{"key":"","value":"MQ=="}]}"#, "empty key"),
-            (r#"{"kvs":[{"key":"YQ==","value":"secret"}]}"#, "BASE64"),
+            (r#"{"kvs":[{"key":"","value":"MQ=="}]}"#, "key is empty"),
+            (r#"{"kvs":[{"key":"YQ==","value":"secret"}]}"#, "not base64"),
             (r#"{"kvs":[{"key":"YQ==","Value":"MQ=="}]}"#, "expected"),
-            (r#"{"kvs":[{"key":"YQ==","value":"MQ=="},{"key":"YQ=="}]}"#, "a occurs twice"),
+            (r#"{"kvs":[{"key":"YQ==","value":"MQ=="},{"key":"YQ=="}]}"#, "key a is also in line 1"),
         ] {
-            let error = Dump::parse(text.into(), false).err().unwrap();
+            let error = parse(text.as_bytes(), &DumpOptions::default()).err().unwrap();
             assert!(error.contains(cause) && !error.contains("secret"), "{text}: {error}");
         }
     }

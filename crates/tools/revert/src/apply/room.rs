@@ -1,0 +1,166 @@
+//! Keeps a plan from filling the database, which would raise NOSPACE and stop all writers.
+//!
+//! The pages for some records can take twice their size. A plan is therefore refused at once only if it cannot fit, and
+//! otherwise stops before the first round that might not fit.
+use std::time::Duration;
+
+use client::Client;
+use proto::etcdserverpb::{StatusRequest, StatusResponse};
+
+use crate::{Error, Plan, Result, State, Step};
+
+/// After a compaction, the space takes a moment to return.
+pub const CHECKS_MAX: usize = 10;
+pub const PAUSE_BETWEEN_CHECKS: Duration = Duration::from_secs(1);
+/// Members commit their database every 100 ms, and only then report its new size.
+const COMMIT_TIME: Duration = Duration::from_millis(250);
+/// What the database stores besides a key and its value.
+const RECORD_BYTES: i64 = 60;
+/// What the quota check of a member adds to a key and its value.
+const PUT_COST_BYTES: i64 = 256;
+const PAGE_BYTES: i64 = 4096;
+/// Stays free for branch pages, and for the writes of other clients.
+const RESERVE_BYTES: i64 = 32 << 10;
+/// A commit copies the last leaf, which can have this many other records, however large they are.
+const COPIED_RECORDS: i64 = 3;
+/// Free pages may be scattered, so only a part of them counts.
+const FREE_PAGES_DIVISOR: i64 = 4;
+
+impl Plan {
+    /// Fails if the keys cannot fit into the database, and adds a warning if they might not. Writes nothing.
+    pub async fn preview_room(&mut self, client: &Client) -> Result<()> {
+        let Some(status) = status(client).await else { return Ok(()) };
+        if self.cannot_fit(&status) {
+            return Err(Error::NoSpace);
+        }
+        let bytes: i64 = self.puts().map(page_bytes).sum();
+        if (1..status.db_size_in_use + bytes).contains(&status.db_size_quota) && bytes > 0 {
+            let text = "the keys may need more space than the quota leaves, so that only some are written; \
+                        `etcdctl diagnostic` says how to make room";
+            self.warnings.push(text.into());
+        }
+        Ok(())
+    }
+
+    fn puts(&self) -> impl Iterator<Item = &Step> {
+        self.steps.iter().filter(|step| step.puts())
+    }
+
+    fn cannot_fit(&self, status: &StatusResponse) -> bool {
+        // Pages are not filled to their end.
+        let bytes = self.puts().map(record_bytes).sum::<i64>() * 11 / 10;
+        let size_after = (status.db_size_in_use + bytes).max(status.db_size + RESERVE_BYTES);
+        let has_alarm = status.errors.iter().any(|error| error.trim_end().ends_with("NOSPACE"));
+        bytes > 0 && (has_alarm || (1..size_after).contains(&status.db_size_quota))
+    }
+}
+
+/// Accounts for the space that the rounds of a plan take.
+pub struct Room {
+    /// Bytes that may be written before the next check, or `None` if the quota is unknown.
+    allowance: Option<i64>,
+    admitted_bytes: i64,
+    has_written_since_check: bool,
+}
+
+impl Room {
+    /// Fails if the plan cannot fit.
+    pub async fn for_plan(plan: &Plan, client: &Client) -> Result<Room> {
+        for _ in 0..CHECKS_MAX {
+            let status = status(client).await;
+            if !status.as_ref().is_some_and(|status| plan.cannot_fit(status)) {
+                let with_quota = status.filter(|status| status.db_size_quota > 0);
+                let allowance = with_quota.map(|status| allowance(spare_bytes(&status)));
+                return Ok(Room { allowance, admitted_bytes: 0, has_written_since_check: false });
+            }
+            tokio::time::sleep(PAUSE_BETWEEN_CHECKS).await;
+        }
+        Err(Error::NoSpace)
+    }
+
+    /// Returns whether the steps at `round` may be written now.
+    pub async fn admits(&mut self, plan: &Plan, client: &Client, round: &[usize]) -> bool {
+        let puts = || round.iter().map(|at| &plan.steps[*at]).filter(|step| step.puts());
+        let (Some(allowed), Some(largest)) = (self.allowance, puts().map(record_bytes).max()) else {
+            return true;
+        };
+        let new_bytes: i64 = puts().map(page_bytes).sum();
+        let growth = new_bytes + (COPIED_RECORDS * largest).min(self.admitted_bytes);
+
+        if growth <= allowed {
+            self.allowance = Some(allowed - growth);
+        } else if let Some(status) = self.committed_status(plan, client).await {
+            let cost: i64 = puts().map(|step| record_bytes(step) - RECORD_BYTES + PUT_COST_BYTES).sum();
+            if !has_room(&status, cost, growth) {
+                self.allowance = Some(0);
+                return false;
+            }
+            self.allowance = Some(allowance(spare_bytes(&status) - growth));
+        }
+        self.admitted_bytes += new_bytes;
+        self.has_written_since_check = true;
+        true
+    }
+
+    /// Returns a status that includes all earlier rounds. If the member does not respond, the write reports that.
+    async fn committed_status(&mut self, plan: &Plan, client: &Client) -> Option<StatusResponse> {
+        if std::mem::take(&mut self.has_written_since_check) {
+            tokio::time::sleep(COMMIT_TIME).await;
+            // In Go etcd, a read waits for a commit that is under way.
+            let read = State::of_cluster(client).latest_revision(&plan.selection.bounds().0).await;
+            read.inspect_err(plan.on_retry).ok()?;
+        }
+        status(client).await.filter(|status| status.db_size_quota > 0)
+    }
+}
+
+/// Not each user may ask, and etcd 3.5 does not tell its quota.
+async fn status(client: &Client) -> Option<StatusResponse> {
+    client.status(StatusRequest::default()).await.ok()
+}
+
+/// Returns by how much the file may grow.
+fn spare_bytes(status: &StatusResponse) -> i64 {
+    status.db_size_quota - status.db_size - RESERVE_BYTES
+}
+
+/// Leaves half of the space to other clients, whose writes only the next check sees.
+fn allowance(spare_bytes: i64) -> i64 {
+    spare_bytes.max(0) / 2
+}
+
+/// Members add the `cost` of a request to the size of the file, even if free pages will take the records.
+fn has_room(status: &StatusResponse, cost: i64, growth: i64) -> bool {
+    let spare = spare_bytes(status);
+    let free = (status.db_size - status.db_size_in_use) / FREE_PAGES_DIVISOR;
+    cost <= spare && growth <= spare.max(free)
+}
+
+fn record_bytes(step: &Step) -> i64 {
+    (step.key.len() + step.past.len) as i64 + RECORD_BYTES
+}
+
+/// Returns the most that a record takes with its share of unused space in pages.
+fn page_bytes(step: &Step) -> i64 {
+    let bytes = record_bytes(step);
+    bytes + bytes.min(PAGE_BYTES)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn free_pages_take_records_but_do_not_pay_the_cost_of_a_request() {
+        let status = |db_size: i64, db_size_in_use: i64| StatusResponse {
+            db_size,
+            db_size_in_use,
+            db_size_quota: 10_000_000 + RESERVE_BYTES,
+            ..StatusResponse::default()
+        };
+        assert!(has_room(&status(9_000_000, 9_000_000), 500_000, 1_000_000));
+        assert!(!has_room(&status(9_400_000, 9_000_000), 500_000, 1_000_000));
+        assert!(has_room(&status(9_400_000, 1_000_000), 500_000, 1_000_000));
+        assert!(!has_room(&status(9_600_000, 1_000_000), 500_000, 1_000_000));
+    }
+}
