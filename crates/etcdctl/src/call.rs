@@ -8,8 +8,8 @@ use client::{Client, Error, Options};
 use crate::failure::{Failure, code};
 use crate::flag::Flags;
 use crate::global::Global;
-use crate::past;
 use crate::print::{Output, Style};
+use crate::{connections, past};
 
 /// Flags and arguments of a command.
 pub struct Call {
@@ -71,8 +71,9 @@ impl Call {
     }
 }
 
-/// Creates a client for a cluster.
+/// Creates a client for a cluster. From now on, the user is told why connections fail.
 pub async fn connect(options: Options) -> Result<Client, Failure> {
+    connections::enable();
     Client::connect(options).await.map_err(connection_failure)
 }
 

@@ -7,7 +7,7 @@ use cli::Parsed;
 
 use crate::call::Call;
 use crate::failure::{Failure, code};
-use crate::{cmd, help};
+use crate::{cmd, connections, help, hints};
 
 /// Function that executes a command.
 pub type Run = fn(Call) -> Pin<Box<dyn Future<Output = Result<(), Failure>>>>;
@@ -21,7 +21,9 @@ pub const DEFAULTS: Command = Command::DEFAULTS;
 /// Runs the command line `args` (without the program's name).
 pub async fn run(args: Vec<Bytes>) -> Result<(), Failure> {
     match cli::parse(&cmd::ROOT, &args) {
-        Ok(Parsed::Run(run, flags, rest)) => run(Call { flags, args: rest, line: args }).await,
+        Ok(Parsed::Run(run, flags, rest)) => {
+            run(Call { flags, args: rest, line: args }).await.map_err(explain)
+        }
         Ok(Parsed::Words(list)) => {
             print!("{list}");
             Ok(())
@@ -32,7 +34,19 @@ pub async fn run(args: Vec<Bytes>) -> Result<(), Failure> {
         }
         Err(error) => {
             eprintln!("Error: {}\n{}", error.text, error.hint);
+            if let Some(hint) = offline::hints::find(hints::USAGE, &error.text) {
+                eprintln!("{hint}");
+            }
             Err(Failure::silent(code::GENERAL))
         }
     }
+}
+
+/// Adds the cause and the next step to the failure of a command.
+fn explain(failure: Failure) -> Failure {
+    let error = failure.text.as_deref().unwrap_or_default();
+    let tables = [hints::FAILURES, offline::hints::FAILURES];
+    let mut lines = connections::explain(&failure);
+    lines.extend(tables.into_iter().find_map(|table| offline::hints::find(table, error)));
+    offline::hints::add(failure, &lines)
 }

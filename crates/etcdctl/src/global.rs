@@ -1,11 +1,13 @@
 //! Global flags, their `ETCDCTL_` environment variables, and the resulting client options.
+use std::io::IsTerminal as _;
 use std::sync::Arc;
 
 use cli::Format;
-use client::{ConnectionCallback, Options};
+use client::{ConnectionCallback, FailureCallback, Options};
 use terminal::prompt;
 use tls::ClientFiles;
 
+use crate::connections::{self, Tracker};
 use crate::failure::{Failure, code};
 use crate::flag::{Flag, Flags, Kind, flag, short, values};
 use crate::print::Style;
@@ -92,8 +94,8 @@ impl Global {
             token,
             max_send_bytes: limit("max-request-bytes", defaults.max_send_bytes),
             max_recv_bytes: limit("max-recv-bytes", defaults.max_recv_bytes),
-            on_failed_attempt: Some(Arc::new(move |failed| log::failed_attempt(logger, failed))),
-            on_connection: flags.is_on("debug").then(|| log_connections(logger)),
+            on_failed_attempt: Some(on_failed_attempt(flags, logger)),
+            on_connection: Some(on_connection(flags, logger, &connections::CLUSTER)),
             ..defaults
         };
         let style = Style { format, hex: flags.is_on("hex"), value_only: false, decode: false };
@@ -108,13 +110,29 @@ impl Global {
             flag_prefix: "--dest-",
             user,
             token: None,
+            on_connection: Some(on_connection(flags, "etcd-client", &connections::DESTINATION)),
             ..self.options.clone()
         }
     }
 }
 
-fn log_connections(logger: &'static str) -> Arc<ConnectionCallback> {
-    Arc::new(move |endpoint, event| log::connection(logger, endpoint, event))
+/// Scripts get etcd's log lines. On a terminal, these would hide the error.
+fn on_failed_attempt(flags: &Flags, logger: &'static str) -> Arc<FailureCallback> {
+    if std::io::stderr().is_terminal() && !flags.is_on("debug") {
+        Arc::new(|failed| connections::CLUSTER.warn_once(failed))
+    } else {
+        Arc::new(move |failed| log::failed_attempt(logger, failed))
+    }
+}
+
+fn on_connection(flags: &Flags, logger: &'static str, tracker: &'static Tracker) -> Arc<ConnectionCallback> {
+    let is_logged = flags.is_on("debug");
+    Arc::new(move |endpoint, event| {
+        if is_logged {
+            log::connection(logger, endpoint, event);
+        }
+        tracker.observe(endpoint, event);
+    })
 }
 
 fn variable(flag: &Flag) -> String {
@@ -128,6 +146,11 @@ pub fn from_environment(flags: &mut Flags, is_watch: bool) -> Result<(), Failure
         let Some(value) = std::env::var_os(&name).filter(|value| !value.is_empty()) else { continue };
         let value = value.into_string().map_err(|_| Failure::args(format!("{name} is not valid UTF-8")))?;
         if flags.changed(flag.name) {
+            if std::io::stderr().is_terminal() {
+                let text =
+                    format!("both --{} and {name} are set; omit the flag, or run 'unset {name}'", flag.name);
+                return Err(Failure::new(code::GENERAL, text));
+            }
             let text = "conflicting environment variable is shadowed by corresponding command-line flag \
                         (either unset environment variable or disable flag))";
             log::line("fatal", None, "etcdctl/global.rs", text, &[("environment-variable", name)]);

@@ -41,7 +41,8 @@ pub async fn connect(call: &mut Call) -> Result<(Client, Option<String>), Failur
     let options = Options { on_failed_attempt: None, ..global.options };
     let (client, login_error) = match Client::connect(options.clone()).await {
         Err(error) if options.user.is_some() && is_unavailable(&error) => {
-            (call::connect(Options { user: None, ..options }).await?, Some(reason(&error)))
+            let anonymous = Client::connect(Options { user: None, ..options }).await;
+            (anonymous.map_err(connection_failure)?, Some(reason(&error)))
         }
         connected => (connected.map_err(connection_failure)?, None),
     };

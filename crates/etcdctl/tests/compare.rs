@@ -88,15 +88,23 @@ impl Server {
             .env("T", timeout)
             .env("ETCDCTL_ENDPOINTS", CLIENT);
         let output = process::output(&mut command, "").expect("sh runs");
-        let stderr = without_suggested_ls(&text(&output.stderr));
+        let stderr = without_advice(&without_suggested_ls(&text(&output.stderr)));
         let before_usage = stderr.split("Usage:").next().unwrap_or_default();
-        let mut result = text(&output.stdout);
+        // Some commands redirect stderr to stdout.
+        let stdout = text(&output.stdout);
+        let mut result = if line.contains("2>&1") { without_advice(&stdout) } else { stdout };
         for line in before_usage.lines().filter(|line| !line.starts_with('{')) {
             result += &format!("stderr: {line}\n");
         }
         normalize(&result.replace(&*self.dir.path().to_string_lossy(), "DIR"))
             + &format!("exit: {}\n", output.status.code().unwrap_or(-1))
     }
+}
+
+/// Removes the lines that Balsa adds to errors.
+fn without_advice(output: &str) -> String {
+    let is_advice = |line: &str| line.starts_with("Cause: ") || line.starts_with("Hint: ");
+    output.split_inclusive('\n').filter(|line| !is_advice(line)).collect()
 }
 
 /// Go's etcdctl lacks `ls`, which is similar to every short unknown command.

@@ -9,5 +9,6 @@ mod discovery;
 mod guides;
 mod input;
 mod ls_import;
+mod mistakes;
 mod recovery;
 mod tls;

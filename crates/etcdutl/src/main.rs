@@ -14,8 +14,20 @@ use std::os::unix::ffi::OsStringExt;
 use bytes::Bytes;
 use cli::Parsed;
 use cli::failure::{Failure, code};
+use offline::hints::{self, Hints};
 use offline::{Command, file, log, print};
 use terminal::progress;
+
+const USE_ETCDCTL: &str = "etcdutl works on files, and never on a running cluster; for that, use etcdctl";
+/// For errors in the command line.
+const USAGE_HINTS: &Hints = &[
+    ("unknown flag: --endpoints", USE_ETCDCTL),
+    ("unknown flag: --cacert", USE_ETCDCTL),
+    ("unknown command \"get\"", USE_ETCDCTL),
+    ("unknown command \"put\"", USE_ETCDCTL),
+    ("unknown command \"member\"", USE_ETCDCTL),
+    ("unknown command \"endpoint\"", USE_ETCDCTL),
+];
 
 fn main() {
     cli::init();
@@ -37,6 +49,8 @@ fn main() {
         }
     };
     if let Err(failure) = result.and_then(|()| cli::output::check()) {
-        failure.exit();
+        let error = failure.text.as_deref().unwrap_or_default();
+        let hint = [USAGE_HINTS, hints::FAILURES].into_iter().find_map(|table| hints::find(table, error));
+        hints::add(failure, hint.as_slice()).exit();
     }
 }

@@ -7,6 +7,7 @@ use super::endpoint::endpoints;
 use super::forward;
 use crate::call::Call;
 use crate::command::{Command, DEFAULTS};
+use crate::connections::CLUSTER;
 use crate::failure::{Failure, code};
 use crate::flag::{Kind, flag};
 use crate::help;
@@ -43,6 +44,7 @@ async fn defrag(mut call: Call) -> Result<(), Failure> {
             Ok(_) => println!("Finished defragmenting etcd member[{endpoint}]. took {took}"),
             Err(error) => {
                 failed = true;
+                CLUSTER.explain_endpoint(&endpoint, &error);
                 eprintln!("Failed to defragment etcd member[{endpoint}]. took {took}. ({error})");
             }
         }

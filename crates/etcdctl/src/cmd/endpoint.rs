@@ -8,6 +8,7 @@ use proto::etcdserverpb::{AlarmRequest, HashKvRequest, MemberListRequest, Status
 
 use crate::call::{Call, Session};
 use crate::command::{Command, DEFAULTS};
+use crate::connections::{self, CLUSTER};
 use crate::failure::{Failure, code};
 use crate::flag::{Kind, flag};
 use crate::help;
@@ -73,6 +74,8 @@ async fn health(mut call: Call) -> Result<(), Failure> {
         Ok(session) => session,
         // If authentication fails, all endpoints are reported as unhealthy.
         Err(failure) if failure.code == code::CONNECTION && !call.flags.is_on("cluster") => {
+            connections::explain(&failure).iter().for_each(|line| eprintln!("{line}"));
+            CLUSTER.forget();
             let error = failure.text.unwrap_or_default();
             for endpoint in call.flags.list("endpoints") {
                 eprintln!("{endpoint} is unhealthy: failed to commit proposal: {error}");
@@ -107,7 +110,10 @@ async fn probe(client: &Client, endpoint: String) -> Health {
         Err(Error::Server(status)) if client::code_name(status.code()) == "PermissionDenied" => {
             alarms(client).await
         }
-        Err(error) => error.to_string(),
+        Err(error) => {
+            CLUSTER.explain_endpoint(&endpoint, &error);
+            error.to_string()
+        }
     };
     Health { endpoint, took: start.elapsed(), error }
 }
@@ -132,6 +138,7 @@ async fn status(mut call: Call) -> Result<(), Failure> {
             Ok(response) => all.push(EndpointResponse { endpoint, response }),
             Err(error) => {
                 failed = true;
+                CLUSTER.explain_endpoint(&endpoint, &error);
                 eprintln!("Failed to get the status of endpoint {endpoint} ({error})");
             }
         }
@@ -152,11 +159,13 @@ async fn hashkv(mut call: Call) -> Result<(), Failure> {
         match session.client.for_endpoint(&endpoint).hash_kv(HashKvRequest { revision }).await {
             Ok(response) => all.push(EndpointResponse { endpoint, response }),
             Err(error) => {
+                CLUSTER.explain_endpoint(&endpoint, &error);
                 eprintln!("Failed to get the hash of endpoint {endpoint} ({error})");
                 last_error = Some(error);
             }
         }
     }
+    CLUSTER.forget();
     session.show(&Output::HashKv(&all))?;
     last_error.map_or(Ok(()), |error| Err(error.into()))
 }

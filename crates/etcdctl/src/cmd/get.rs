@@ -1,8 +1,12 @@
 //! `etcdctl get`
+use std::io::IsTerminal as _;
+
 use bytes::Bytes;
 use cli::Format;
+use console::Key;
 use proto::etcdserverpb::RangeRequest;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
+use revert::shell_word;
 
 use super::{CONSISTENCY, DECODE, is_linearizable};
 use crate::call::Call;
@@ -45,6 +49,7 @@ pub static FLAGS: &[Flag] = &[
 
 async fn get(mut call: Call) -> Result<(), Failure> {
     let request = request(&call.flags, &call.args)?;
+    let is_single_key = request.range_end.is_empty();
     let mut session = call.session().await?;
     session.style = session.style.with_decode(&call.flags)?;
     let response = if call.flags.is_on("stream") {
@@ -61,7 +66,41 @@ async fn get(mut call: Call) -> Result<(), Failure> {
         }
         session.style.value_only = true;
     }
-    session.show(&Output::Get(&response))
+    session.show(&Output::Get(&response))?;
+
+    if response.count == 0
+        && std::io::stderr().is_terminal()
+        && let Some(hint) = hint_for_no_match(&call.args[0], is_single_key)
+    {
+        eprintln!("Hint: {}", cli::printable(&hint));
+    }
+    Ok(())
+}
+
+/// Returns advice if `key` seems to be meant as something other than its literal bytes.
+fn hint_for_no_match(key: &[u8], is_single_key: bool) -> Option<String> {
+    let text = std::str::from_utf8(key).ok()?;
+    let Key(unescaped) = Key::from(text.to_owned());
+    let by_prefix = |prefix: &str| {
+        let separator = if prefix.starts_with('-') { "-- " } else { "" };
+        format!(
+            "For all keys with a prefix, run: etcdctl get --prefix {separator}{}",
+            shell_word(prefix.as_bytes())
+        )
+    };
+
+    if unescaped.contains(&0) {
+        // No argument can hold this byte.
+        Some(r"no key matches. get does not decode \xNN. Use --prefix with the part before it".to_owned())
+    } else if unescaped != key {
+        Some(format!(r"no key matches. get does not decode \xNN. Write it as {}", shell_word(&unescaped)))
+    } else if let Some((prefix, _)) = text.split_once('*') {
+        Some(format!("no key matches, and * is not a wildcard. {}", by_prefix(prefix)))
+    } else if is_single_key && text.ends_with('/') {
+        Some(format!("no key has exactly this name. {}", by_prefix(text)))
+    } else {
+        None
+    }
 }
 
 /// Converts flags and arguments to a request. Also used by `txn`.

@@ -7,6 +7,7 @@ use proto::etcdserverpb::{
 use super::lease_id;
 use crate::call::Call;
 use crate::command::{Command, DEFAULTS};
+use crate::connections::CLUSTER;
 use crate::failure::{Failure, code};
 use crate::flag::{Kind, flag};
 use crate::help;
@@ -114,6 +115,8 @@ async fn keep_alive(mut call: Call) -> Result<(), Failure> {
     while let Some(response) = renewals.next().await.map_err(failed)? {
         session.show(&Output::LeaseKeepAlive(&response))?;
     }
+    // The renewals also end if no server responds.
+    CLUSTER.causes("").iter().for_each(|line| eprintln!("{line}"));
     if session.style.format == Format::Simple {
         println!("lease {id:016x} expired or revoked.");
     }

@@ -3,6 +3,7 @@ use proto::etcdserverpb::{MoveLeaderRequest, StatusRequest};
 
 use crate::call::Call;
 use crate::command::{Command, DEFAULTS};
+use crate::connections::CLUSTER;
 use crate::failure::Failure;
 use crate::help;
 use crate::print::Output;
@@ -23,6 +24,8 @@ async fn move_leader(mut call: Call) -> Result<(), Failure> {
     let session = call.session().await?;
     let endpoints = session.client.endpoints().to_vec();
     for endpoint in &endpoints {
+        // A failure concerns only this endpoint.
+        CLUSTER.forget();
         let client = session.client.for_endpoint(endpoint);
         let status = client.status(StatusRequest {}).await?;
         let leader = status.leader;

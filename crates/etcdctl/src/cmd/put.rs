@@ -1,5 +1,5 @@
 //! `etcdctl put`
-use std::io::Read;
+use std::io::{IsTerminal as _, Read};
 
 use bytes::Bytes;
 use proto::etcdserverpb::PutRequest;
@@ -35,7 +35,14 @@ async fn put(mut call: Call) -> Result<(), Failure> {
     let request = request(&call.flags, &call.args)?;
     let session = call.session().await?;
     let response = session.client.put(request).await?;
-    session.show(&Output::Put(&response))
+    session.show(&Output::Put(&response))?;
+
+    if call.args.len() > 2 && std::io::stderr().is_terminal() {
+        eprintln!(
+            "Hint: only the first word after the key was stored; if the value has spaces, put it in quotes"
+        );
+    }
+    Ok(())
 }
 
 /// Converts flags and arguments to a request. Also used by `txn`.

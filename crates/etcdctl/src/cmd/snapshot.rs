@@ -43,7 +43,7 @@ static RESTORE: Command = Command {
     usage: restore::COMMAND.usage,
     about: "Deprecated: use `etcdutl snapshot restore`",
     flags: restore::COMMAND.flags,
-    run: Some(|call| Box::pin(async { forward(call, &restore::COMMAND, "snapshot restore") })),
+    run: Some(|call| Box::pin(async { restore_files(call) })),
     ..DEFAULTS
 };
 
@@ -54,6 +54,20 @@ static STATUS: Command = Command {
     run: Some(|call| Box::pin(async { forward(call, &snapshot::STATUS, "snapshot status") })),
     ..DEFAULTS
 };
+
+fn restore_files(call: Call) -> Result<(), Failure> {
+    let has_variable = std::env::var_os("ETCDCTL_ENDPOINTS").is_some_and(|value| !value.is_empty());
+    let has_endpoints = call.flags.changed("endpoints") || has_variable;
+    forward(call, &restore::COMMAND, "snapshot restore")?;
+
+    if has_endpoints {
+        eprintln!(
+            "Hint: this command ignores the endpoints, and has changed no cluster. It has only created a data \
+             directory. To use that, stop the old member, and start etcd with it as --data-dir."
+        );
+    }
+    Ok(())
+}
 
 async fn save(mut call: Call) -> Result<(), Failure> {
     if call.args.len() != 1 {

@@ -13,6 +13,7 @@ pub static COMMAND: Command = Command {
     run: Some(|_| {
         Box::pin(async {
             println!("etcdctl version: {VERSION}\nAPI version: {API_VERSION}");
+            offline::hints::name_product();
             Ok(())
         })
     }),

@@ -11,6 +11,7 @@ pub static COMMAND: Command = Command {
     about: "Prints the version of etcdutl",
     run: Some(|_, _| {
         println!("etcdutl version: {VERSION}\nAPI version: {API_VERSION}");
+        offline::hints::name_product();
         Ok(())
     }),
     ..Command::DEFAULTS

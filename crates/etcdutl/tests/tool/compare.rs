@@ -140,7 +140,8 @@ fn normalized_output(line: &str, tool: &Path, dir: &Path, is_new: bool) -> Strin
         let normalized = match columns[..] {
             // Details that only Go's etcdutl logs.
             [_, _, "bbolt", ..] | [_, _, _, "resolved URL Host", _] => continue,
-            // Only Balsa's etcdutl has this hint.
+            // Only Balsa's etcdutl has these hints.
+            [hint] if hint.starts_with("Hint: ") => continue,
             [hint] if hint.starts_with("The log beside this file may have later writes.") => continue,
             // Older versions log other fields.
             [_, level, _, message, ..] if !is_new => format!("{level} {message}"),

@@ -12,6 +12,7 @@ pub mod cmd {
     pub mod snapshot;
 }
 pub mod file;
+pub mod hints;
 pub mod log;
 pub mod print;
 pub mod settings;

@@ -1,0 +1,133 @@
+//! Turns the errors of attempts to connect, which have the texts of grpc-go, into a cause and a next step.
+
+const USE_CLIENT_PORT: &str = "use the client port, usually 2379";
+const USUAL_PEER_PORT: &str = ":2380";
+
+/// Returns an endpoint without its scheme.
+pub fn address(endpoint: &str) -> &str {
+    let endpoint = endpoint.trim().trim_end_matches('/');
+    endpoint.split_once("://").map_or(endpoint, |(_, address)| address)
+}
+
+/// Describes an endpoint without a connection. `reason` is the error of the last attempt, if one has ended. `setting`
+/// is where the user names the endpoint.
+pub fn unreachable(url: &str, reason: Option<&str>, setting: &str) -> String {
+    let reason = reason.unwrap_or("i/o timeout");
+    // The client explains the problems of TLS itself.
+    if reason.starts_with("cannot connect to ") {
+        return reason.to_owned();
+    }
+    let address = address(url);
+    let is_socket = url.starts_with("unix");
+    if !is_socket && let Some(mistake) = syntax_mistake(address) {
+        return format!("cannot connect to \"{address}\": {mistake}; correct {setting}");
+    }
+
+    let (cause, advice) = diagnose(reason, setting);
+    let has_port = address.rsplit_once(':').is_some_and(|(_, port)| !port.ends_with(']'));
+    let advice = if !is_socket && !has_port {
+        "without a port, 443 is used, so add the client port, usually :2379".to_owned()
+    } else if address.ends_with(USUAL_PEER_PORT) {
+        format!("2380 is usually the peer port, so try the client port, 2379, in {setting}")
+    } else {
+        advice
+    };
+    format!("cannot connect to {url}: {cause}; {advice}")
+}
+
+/// Returns an addition to the client's own explanation, `reason`, if the endpoint may be a peer port.
+pub fn wrong_port(url: &str, reason: &str) -> Option<String> {
+    let is_suspect = url.ends_with(USUAL_PEER_PORT) || reason.ends_with("no client port");
+    is_suspect.then(|| format!("{url} may be the peer port or the metrics port; {USE_CLIENT_PORT}"))
+}
+
+/// Describes a request that has timed out on a working connection. `flag` sets its timeout.
+pub fn slow_request(url: &str, flag: &str) -> String {
+    format!(
+        "{url} is connected, but the request did not finish in time; check with 'etcdctl diagnostic' that the \
+         cluster has a quorum, or raise {flag}"
+    )
+}
+
+fn syntax_mistake(address: &str) -> Option<&'static str> {
+    let port = address.rsplit_once(':').map(|(_, port)| port).filter(|port| !port.ends_with(']'));
+    if address.contains([' ', ';']) {
+        Some("endpoints must be separated by commas")
+    } else if address.contains("://") {
+        Some("the scheme must be http, https, unix or unixs")
+    } else if port.is_some_and(|port| port.parse::<u16>().is_err()) {
+        Some("the port must be a number up to 65535")
+    } else {
+        None
+    }
+}
+
+/// Returns the cause and the next step.
+fn diagnose(reason: &str, setting: &str) -> (String, String) {
+    let detail = reason.rsplit(": ").next().unwrap_or(reason);
+    let is_dial = reason.contains("Error while dialing");
+    let (cause, advice) = match detail {
+        _ if is_dial && reason.contains(": lookup ") => {
+            ("the name cannot be resolved", format!("correct {setting}, or check DNS"))
+        }
+        "connection refused" | "no such file or directory" => {
+            ("nothing listens there", format!("start the server, or correct {setting}"))
+        }
+        "i/o timeout" if is_dial => (
+            "the host does not answer",
+            format!("check {setting}, DNS, the firewall, and that the host is up"),
+        ),
+        "i/o timeout" => (
+            "the server does not answer",
+            format!("check {setting}, and whether the server is still starting, frozen or overloaded"),
+        ),
+        _ if is_dial => {
+            ("the address cannot be reached", format!("check {setting}, and the network or the socket"))
+        }
+        "first record does not look like a TLS handshake" => (
+            "the server does not use TLS there",
+            format!("{USE_CLIENT_PORT}, and http:// if that has no TLS"),
+        ),
+        "unknown protocol" => ("another kind of server listens there", USE_CLIENT_PORT.to_owned()),
+        _ => (
+            "the server closes the connection, as a peer port or a proxy without a backend does",
+            format!("{USE_CLIENT_PORT}, or read the server's log"),
+        ),
+    };
+    (format!("{cause} ({detail})"), advice)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_mistake_gets_its_cause_and_a_next_step() {
+        let dial = |error: &str| format!("transport: Error while dialing: dial tcp a:1: {error}");
+        let refused = dial("connect: connection refused");
+        let unknown = dial("lookup a on 10.0.0.1:53: no such host");
+        let closed = "error reading server preface: EOF".to_owned();
+        for (url, reason, expected) in [
+            (
+                "http://a:1",
+                &refused,
+                "http://a:1: nothing listens there (connection refused); start the server",
+            ),
+            ("http://a:1", &unknown, "the name cannot be resolved (no such host); correct --endpoints"),
+            ("http://a:1", &dial("i/o timeout"), "the host does not answer (i/o timeout); check"),
+            ("http://a:1", &dial("connect: no route to host"), "cannot be reached (no route to host)"),
+            ("http://a:1", &closed, "as a peer port or a proxy without a backend does (EOF); use the client"),
+            ("http://a:2380", &closed, "2380 is usually the peer port"),
+            ("http://a", &refused, "without a port, 443 is used"),
+            ("http://[::1]", &refused, "without a port, 443 is used"),
+            ("http://[::1]:1", &refused, "start the server"),
+            ("unix:///a b", &dial("connect: no such file or directory"), "start the server"),
+            ("http://a:1 b:1", &unknown, "\"a:1 b:1\": endpoints must be separated by commas"),
+            ("http://tcp://a:1", &unknown, "\"tcp://a:1\": the scheme must be"),
+            ("http://a:99999", &dial("invalid port"), "the port must be a number"),
+        ] {
+            let text = unreachable(url, Some(reason), "--endpoints");
+            assert!(text.contains(expected), "{text}");
+        }
+    }
+}

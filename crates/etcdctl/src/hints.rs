@@ -1,0 +1,94 @@
+//! Next steps for common errors. The errors themselves keep the texts of etcd.
+
+use offline::hints::Hints;
+
+const DIAGNOSTIC: &str = "run 'etcdctl diagnostic' to see which members are missing";
+const MEMBER_ID: &str =
+    "give the member's hexadecimal id, which is the first column of 'etcdctl member list'";
+const PEER_URLS: &str =
+    "give --peer-urls with scheme, host and port, such as --peer-urls=http://10.0.0.2:2380";
+const FORMAT: &str = "every command supports -w simple, and most support -w json";
+const PUT: &str = "to write a key, use 'etcdctl put KEY VALUE'";
+const DEL: &str = "to delete a key, use 'etcdctl del KEY'";
+const ENDPOINTS: &str = "name the servers with --endpoints";
+const TLS_FLAGS: &str = "the flags for TLS are --cacert, --cert and --key";
+
+/// For errors of commands.
+pub const FAILURES: &Hints = &[
+    ("etcdserver: user name is empty", "authentication is enabled; add --user=NAME, or set ETCDCTL_USER"),
+    (
+        "invalid user ID or password",
+        "check --user, --password and ETCDCTL_USER; root can run 'etcdctl user passwd NAME'",
+    ),
+    (
+        "etcdserver: permission denied",
+        "root can list a user's rights with 'etcdctl user get NAME --detail', and add some with \
+         'etcdctl role grant-permission'",
+    ),
+    ("root user does not exist", "first run 'etcdctl user add root'"),
+    ("role name not found", "see 'etcdctl role list', or create the role with 'etcdctl role add NAME'"),
+    ("user name not found", "see 'etcdctl user list', or create the user with 'etcdctl user add NAME'"),
+    (
+        "requested lease not found",
+        "the lease has ended, or its id is not in hexadecimal; see 'etcdctl lease list', or run \
+         'etcdctl lease grant SECONDS'",
+    ),
+    ("bad TTL", "give the time in seconds, without a unit"),
+    ("required revision has been compacted", "that part of the history is deleted; give a later revision"),
+    ("is a future revision", "'etcdctl endpoint status -w fields' shows the current revision"),
+    ("database space exceeded", "run 'etcdctl diagnostic' to see how to free space"),
+    (
+        "request is too large",
+        "split the data, or raise --max-request-bytes of all members (default: 1.5 MiB)",
+    ),
+    (
+        "trying to send message larger than max",
+        "split the data, or raise --max-request-bytes of etcdctl and of all members",
+    ),
+    ("key is not provided", "the key is empty; for all keys, add --prefix"),
+    ("etcdserver: no leader", DIAGNOSTIC),
+    ("etcdserver: request timed out", DIAGNOSTIC),
+    ("etcdserver: unhealthy cluster", DIAGNOSTIC),
+    ("bad member ID arg", MEMBER_ID),
+    ("etcdserver: member not found", MEMBER_ID),
+    ("bad leader transferee", "give the id of a voting member from 'etcdctl member list'"),
+    ("member peer urls not provided", PEER_URLS),
+    ("first path segment in URL cannot contain colon", PEER_URLS),
+    ("unsupported output format", FORMAT),
+    ("not supported as output format", FORMAT),
+    (
+        "KeyFile and CertFile must both be present",
+        "give both --cert and --key; the certificate of a CA goes in --cacert",
+    ),
+    (
+        "snapshot must be requested to one selected node",
+        "name a single member in --endpoints or ETCDCTL_ENDPOINTS",
+    ),
+];
+
+/// For errors in the command line. Many come from guides to the v2 API.
+pub const USAGE: &Hints = &[
+    ("unknown command \"set\"", PUT),
+    ("unknown command \"mk\"", PUT),
+    ("unknown command \"update\"", PUT),
+    ("unknown command \"rm\"", DEL),
+    ("unknown command \"delete\"", DEL),
+    ("unknown command \"rmdir\"", "to delete a folder, use 'etcdctl del --prefix FOLDER/'"),
+    ("unknown command \"mkdir\"", "folders need not be created; use 'etcdctl put FOLDER/KEY VALUE'"),
+    ("unknown command \"cluster-health\"", "use 'etcdctl endpoint health --cluster'"),
+    (
+        "unknown command \"backup\"",
+        "use 'etcdctl snapshot save FILE', or 'etcdutl backup' for a continuous backup",
+    ),
+    (
+        "unknown shorthand flag",
+        "if this is a key or a value, put -- before it, as in 'etcdctl put -- KEY -5'",
+    ),
+    ("missing unit in duration", "add a unit, as in 5s"),
+    ("unknown flag: --endpoint", ENDPOINTS),
+    ("unknown flag: --peers", ENDPOINTS),
+    ("unknown flag: --ca-file", TLS_FLAGS),
+    ("unknown flag: --cert-file", TLS_FLAGS),
+    ("unknown flag: --key-file", TLS_FLAGS),
+    ("unknown flag: --recursive", "--prefix selects all keys that begin with the argument"),
+];
