@@ -155,6 +155,10 @@ fn stop_ships_the_rest_and_a_clone_gets_its_own_timeline() {
     assert_eq!(timelines(dir), [1, 2]);
     assert!(try_tool(dir, "export", &["s.db", "--at-revision=2"]).1.contains("choose one with --timeline"));
     assert!(try_tool(dir, "log", &["--timeline=1"]).0.ends_with("revision 2 put \"original\"\n"));
+    for (timeline, has_ended) in [("--timeline=1", true), ("--timeline=2", false)] {
+        let (out, err, code) = try_tool(dir, "verify", &[timeline]);
+        assert_eq!((code, err.contains("seems to have ended")), (0, has_ended), "{out}{err}");
+    }
 
     // Cluster id, term and revision are equal, so only the entries tell which timeline is the original's.
     let backup = format!("--backup-url={}", url(dir));

@@ -25,7 +25,10 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     let [url] = args else { return Err(Failure::args("backup verify requires the URL of the backup")) };
     let (is_json, mut backup) = (wants_json(flags)?, Backup::open(flags, url)?);
     let timeline = flags.changed("timeline").then(|| flags.uint("timeline"));
-    timeline.into_iter().for_each(|timeline| backup.catalog.restrict(timeline));
+    if let Some(timeline) = timeline {
+        warn_if_superseded(&backup.catalog, timeline);
+        backup.catalog.restrict(timeline);
+    }
     let dir = work::temporary_dir(&std::env::temp_dir())?;
     let scratch = work::scratch(dir.path().join("db"));
 
@@ -76,6 +79,29 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
             "{problem}\nIf the cluster still runs, save a snapshot now, and run 'etcdctl diagnostic'."
         ))),
         _ => Err(Failure::new(code::GENERAL, advise(&problems))),
+    }
+}
+
+/// Warns if the cluster seems to write to another timeline, so that a scheduled check no longer covers new data.
+fn warn_if_superseded(catalog: &Catalog, timeline: u64) {
+    let is_readable = |number: u64| catalog.spans.iter().any(|span| span.timeline == number);
+    let newest = catalog.names.iter().map(|name| name.timeline()).max();
+    let current = match newest {
+        // Its times are unknown, for example because it needs another key.
+        Some(newest) if !is_readable(newest) => Some(newest),
+        // The highest number may belong to a clone that has stopped.
+        _ => catalog
+            .spans
+            .iter()
+            .max_by_key(|span| (span.last.time_ms, span.timeline))
+            .map(|span| span.timeline),
+    };
+
+    if let Some(current) = current.filter(|current| *current != timeline && is_readable(timeline)) {
+        eprintln!(
+            "Warning: timeline {timeline} seems to have ended, because timeline {current} has later data, which this \
+             command does not check. See 'etcdutl backup list', and change or omit --timeline."
+        );
     }
 }
 
