@@ -26,6 +26,7 @@ pub fn starting(config: &Config, was_initialized: bool) {
     log::info!(
         "starting an etcd server",
         "etcd-version" = crate::announced_version(config),
+        "balsa-version" = settings::BALSA_VERSION,
         "git-sha" = settings::GIT_SHA,
         "go-version" = settings::GO_VERSION,
         "go-os" = std::env::consts::OS,

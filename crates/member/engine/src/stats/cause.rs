@@ -65,12 +65,17 @@ impl Cause {
             Cause::SlowApply => {
                 "Check the CPU, memory and database disk of the member, and look for large requests."
             }
-            Cause::NoQuorum => "Check that the other members run, and the network to their peer URLs.",
+            Cause::NoQuorum => {
+                "If the log shows a mismatch of cluster IDs, run 'etcdctl diagnostic' with all endpoints. Otherwise check that \
+                 the other members run, and the network to their peer URLs."
+            }
             Cause::LostAppends | Cause::MissingEntries => {
                 "Large packets may be lost. Check the MTU and the bandwidth between the members."
             }
             Cause::SilentPeer => {
-                "If both members run, check the network and the firewalls between their peer URLs."
+                "If the log shows a mismatch of cluster IDs, the two are in different clusters, and the wrong one must join \
+                 again with an empty data directory; 'etcdctl diagnostic' says how. Otherwise check that the peer runs, and \
+                 that nothing blocks its peer URL."
             }
             Cause::LossyLink => "Check the network between the two members, and the load of their machines.",
             Cause::LaggingPeer => {
