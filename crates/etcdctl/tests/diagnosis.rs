@@ -1,6 +1,7 @@
 //! Tests of `diagnostic`, `debug` and `top` with running clusters.
 #![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
+mod split;
 mod top;
 
 use std::collections::BTreeMap;

@@ -1,5 +1,5 @@
 //! Collects status, metrics, latencies and hashes of all members.
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant, SystemTime};
 
 use client::{Client, Error, ErrorKind};
@@ -16,6 +16,7 @@ use crate::error::QueryError;
 use crate::members::{self, Target, reason};
 use crate::metrics::Metrics;
 use crate::secrets;
+use crate::survey::{self, Survey};
 use crate::switch::{self, Compatibility};
 use crate::top::{self, Top};
 
@@ -45,6 +46,8 @@ pub struct Report {
     pub list_error: Option<String>,
     /// The given endpoints that lead to no member, each with the reason if it does not respond.
     pub strays: Vec<(String, Option<String>)>,
+    /// What runs at the addresses where no member of the cluster responds.
+    pub survey: Survey,
     /// Why the cluster could not check the password of the user.
     pub login_error: Option<String>,
     /// Revision up to which the data is hashed.
@@ -62,6 +65,31 @@ impl Report {
     pub fn top(&self) -> Top {
         let responses = self.members.iter().flat_map(|member| &member.responses);
         Top::sum(&Vec::from_iter(responses.flat_map(|responses| &responses.load)))
+    }
+
+    /// Returns whether the members that respond agree that they are connected to `peer`.
+    pub(crate) fn is_connected(&self, peer: &MemberReport) -> bool {
+        let responses = self.members.iter().flat_map(|member| &member.responses);
+        let opinions = responses.filter_map(|responses| responses.is_connected_to(peer));
+        opinions.reduce(|all, one| all && one).unwrap_or(false)
+    }
+
+    /// Discards the responses that come from another cluster than the member list, so that they are not compared. Equal
+    /// peer URLs and tokens give equal member ids, also in clusters that began with different lists.
+    fn discard_other_clusters(&mut self) {
+        let cluster_id = |responses: &MemberResponses| responses.status.header.unwrap_or_default().cluster_id;
+        let listed = BTreeSet::from_iter(self.members.iter().map(|member| member.member.id));
+        let has_list = |responses: &&MemberResponses| {
+            BTreeSet::from_iter(responses.members.iter().map(|member| member.id)) == listed
+        };
+        let source = self.members.iter().flat_map(|member| &member.responses).find(has_list);
+        let Some(own_id) = source.map(cluster_id) else { return };
+
+        for member in &mut self.members {
+            if member.responses.as_ref().is_ok_and(|responses| cluster_id(responses) != own_id) {
+                member.responses = Err("a member of another cluster responds there".into());
+            }
+        }
     }
 
     /// Replaces prefixes by numbers, because they are parts of keys.
@@ -97,6 +125,11 @@ pub struct MemberReport {
 }
 
 impl MemberReport {
+    /// Returns the endpoint and the peer URLs.
+    pub fn addresses(&self) -> impl Iterator<Item = &String> {
+        [&self.endpoint].into_iter().chain(&self.member.peer_ur_ls)
+    }
+
     /// Returns whether the member runs, but rejects this user's requests.
     pub fn is_refused(&self) -> bool {
         self.responses.as_ref().is_err_and(QueryError::is_response)
@@ -126,6 +159,13 @@ pub struct MemberResponses {
 }
 
 impl MemberResponses {
+    /// Returns whether this member is connected to `peer`, or `None` without metrics.
+    pub(crate) fn is_connected_to(&self, peer: &MemberReport) -> Option<bool> {
+        let id = golang::hex(peer.member.id);
+        let peers = self.metrics.as_ref().ok()?.by_label("etcd_network_active_peers", "Remote");
+        Some(peers.iter().any(|(remote, active)| *remote == id && *active > 0.0))
+    }
+
     /// Returns the detailed health page, which is empty for Go etcd.
     pub fn health(&self) -> health::Page {
         health::Page::deserialize(&self.details).unwrap_or_default()
@@ -152,11 +192,14 @@ pub async fn collect(client: &Client, options: &Options, login_error: Option<Str
     if list_error.is_none() && targets.iter().any(|target| target.client.is_err()) {
         tokio::time::sleep(PAUSE_AFTER_FAILURE).await;
     }
-    let strays = members::strays(client, &targets).await;
-    let report = collect_from(client, (targets, list_error), options).await;
+    let mut report = collect_from(client, (targets.clone(), list_error), options).await;
+    let (strays, survey) =
+        tokio::join!(members::strays(client, &targets), survey::run(client, &report, &options.metrics_urls));
+    report.discard_other_clusters();
     let compatibility = switch::collect(client, &report).await;
     Report {
         strays,
+        survey,
         login_error,
         compatibility,
         public: collect_public(client, &report).await.map(Box::new),
@@ -211,6 +254,7 @@ async fn collect_public(client: &Client, report: &Report) -> Option<Report> {
         login_error,
         public,
         strays: Vec::new(),
+        survey: Survey::default(),
         connection,
         compatibility: Compatibility::default(),
         ..*report
@@ -245,6 +289,7 @@ pub async fn collect_from(
         login_error: None,
         hash_revision: 0,
         strays: Vec::new(),
+        survey: Survey::default(),
         public: None,
         connection: Vec::new(),
         compatibility: Compatibility::default(),

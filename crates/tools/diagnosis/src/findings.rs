@@ -6,10 +6,13 @@ mod members_file;
 mod other_history;
 mod outage;
 mod permissions;
+mod restarts;
 mod root_password;
 mod shares;
 mod space;
+mod split;
 mod v2_api;
+mod waits;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -39,6 +42,9 @@ const DISK_ADVICE: &str = "Use a fast SSD that etcd does not share with other pr
     cost the leader its leadership.";
 /// Above this round trip between members, etcd's default alerts fire.
 const ROUND_TRIP_MAX_S: f64 = 0.150;
+/// A probe that meets a restarting peer is slow too. Up to this number of them says nothing about the network.
+const SLOW_PROBES_MAX: f64 = 8.0;
+const ROUND_TRIPS: &str = "etcd_network_peer_round_trip_time_seconds";
 const PROBE_MAX: Duration = Duration::from_millis(100);
 /// Entries that a follower may be behind while the cluster is busy.
 const LAG_MAX: u64 = 1000;
@@ -88,6 +94,8 @@ use Severity::{Critical, Note, Warning};
 /// Returns all problems, most severe first.
 pub fn find(report: &Report) -> Vec<Finding> {
     const RULES: &[fn(&Report) -> Vec<Finding>] = &[
+        split::find,
+        waits::find,
         outage::strays,
         lists::find,
         leader,
@@ -152,21 +160,16 @@ fn list_matching_members(
     Some(all.collect::<Vec<_>>().join(", ")).filter(|list| !list.is_empty())
 }
 
-/// Returns whether the members that respond agree that they are connected to `peer`.
-fn is_connected(report: &Report, peer: &MemberReport) -> bool {
-    let id = golang::hex(peer.member.id);
-    let opinion = |(_, responses): (_, &MemberResponses)| {
-        let peers = responses.metrics.as_ref().ok()?.by_label("etcd_network_active_peers", "Remote");
-        Some(peers.iter().any(|(remote, active)| *remote == id && *active > 0.0))
-    };
-    responding(report).filter_map(opinion).reduce(|all, one| all && one).unwrap_or(false)
+/// Returns whether the finding of a split or a wait says why `member` does not respond.
+fn is_explained(report: &Report, member: &MemberReport) -> bool {
+    member.responses.is_err() && member.addresses().any(|address| report.survey.explains(address))
 }
 
 /// Returns the number of voting members that respond to this machine or to their peers, and the size of a quorum.
 fn quorum(report: &Report) -> (usize, usize) {
     let voters = || report.members.iter().filter(|member| !member.member.is_learner);
     (
-        voters().filter(|member| member.responses.is_ok() || is_connected(report, member)).count(),
+        voters().filter(|member| member.responses.is_ok() || report.is_connected(member)).count(),
         voters().count() / 2 + 1,
     )
 }
@@ -185,6 +188,9 @@ fn leader(report: &Report) -> Vec<Finding> {
             .flat_map(leader)
             .chain([refusal_finding(report)])
             .collect();
+    }
+    if report.members.iter().all(|member| is_explained(report, member)) {
+        return Vec::new();
     }
     if available == 0 {
         return vec![outage::no_response(report)];
@@ -235,11 +241,12 @@ fn refusal_finding(report: &Report) -> Finding {
 }
 
 fn unreachable(report: &Report) -> Vec<Finding> {
-    let is_expected = |member: &&MemberReport| !member.member.client_ur_ls.is_empty() && !member.is_refused();
-    let (available, needed) = quorum(report);
+    let is_expected = |member: &&MemberReport| {
+        !member.member.client_ur_ls.is_empty() && !member.is_refused() && !is_explained(report, member)
+    };
     let found = report.members.iter().filter(is_expected).filter_map(|member| {
         let reason = member.responses.as_ref().err()?;
-        if is_connected(report, member) {
+        if report.is_connected(member) {
             let problem = format!(
                 "{} is connected to its peers, but was not checked, because this machine does not reach it at {}: {reason}.",
                 member.name, member.endpoint
@@ -252,18 +259,33 @@ fn unreachable(report: &Report) -> Vec<Finding> {
             0 => format!("No response from {}: {reason}.", member.endpoint),
             _ => format!("{} does not respond at {}: {reason}.", member.name, member.endpoint),
         };
-        let mut advice = "If it does not run, start it. If it runs, check the network and its log.".to_owned();
-        // Without a majority, members cannot be replaced.
-        if available >= needed && member.member.id != 0 {
-let id = member.member.id;
-advice += &match member.member.is_learner {
-    true => format!(" If it is lost for good, remove it: `etcdctl member remove {id:x}`."),
-    false => format!(" If it is lost for good, replace it: `etcdctl member replace {id:x}`."),
-};
-        }
-        Some(finding(Critical, problem, advice))
+        Some(finding(Critical, problem, advice_for_unreachable(report, member)))
     });
     found.collect()
+}
+
+fn advice_for_unreachable(report: &Report, member: &MemberReport) -> String {
+    const START: &str = "If it does not run, start it. If it runs, check the network and its log.";
+    if member.addresses().any(|address| report.survey.has_view_at(address)) {
+        return "It runs, because its peer port answers. After a start, it may serve no clients until it has joined a quorum, so \
+                start the other members. Otherwise check its log, and its --listen-client-urls."
+            .to_owned();
+    }
+    if outage::has_members_file(report) || report.list_error.is_some() {
+        return format!(
+            "{START} A member that cannot use its data closes its client port and waits; --metrics-url shows why. Keep its files, \
+             which may be the only copy."
+        );
+    }
+
+    let (available, needed) = quorum(report);
+    let id = member.member.id;
+    match member.member.is_learner {
+        // Without a majority, members cannot be replaced.
+        _ if available < needed => START.to_owned(),
+        true => format!("{START} If it is lost for good, remove it: `etcdctl member remove {id:x}`."),
+        false => format!("{START} If it is lost for good, replace it: `etcdctl member replace {id:x}`."),
+    }
 }
 
 fn failed_requests(report: &Report) -> Vec<Finding> {
@@ -579,7 +601,9 @@ fn quantile_above(responses: &MemberResponses, name: &str, max_s: f64) -> Option
 
 fn round_trips(report: &Report) -> Vec<Finding> {
     let slow = |responses: &MemberResponses| {
-        quantile_above(responses, "etcd_network_peer_round_trip_time_seconds", ROUND_TRIP_MAX_S)
+        let slow_probes =
+            responses.metrics.as_ref().ok()?.histogram(ROUND_TRIPS).count_above(ROUND_TRIP_MAX_S);
+        quantile_above(responses, ROUND_TRIPS, ROUND_TRIP_MAX_S).filter(|_| slow_probes > SLOW_PROBES_MAX)
     };
     let problem = list_matching_members(report, slow)
         .map(|list| format!("The network between members is slow: {list}."));
@@ -607,7 +631,7 @@ fn lag(report: &Report) -> Vec<Finding> {
     let behind = report.members.iter().filter_map(|member| {
         let lag = match &member.responses {
             Ok(responses) => newest.saturating_sub(responses.status.raft_applied_index),
-            Err(_) => lag_known_to_leader(report, member).filter(|_| is_connected(report, member))?,
+            Err(_) => lag_known_to_leader(report, member).filter(|_| report.is_connected(member))?,
         };
         (lag > LAG_MAX).then(|| format!("{} ({lag} entries)", member.name))
     });
@@ -655,12 +679,15 @@ fn clocks(report: &Report) -> Vec<Finding> {
 }
 
 fn not_started(report: &Report) -> Vec<Finding> {
-    let added = report.members.iter().filter(|member| member.member.client_ur_ls.is_empty()).map(|member| {
+    let is_awaited =
+        |member: &&MemberReport| member.member.client_ur_ls.is_empty() && !is_explained(report, member);
+    let added = report.members.iter().filter(is_awaited).map(|member| {
         let urls = member.member.peer_ur_ls.join(", ");
         let problem = format!("A member was added for {urls}, but has not started yet.");
         let advice = format!(
             "Start it with --initial-cluster-state=existing, or remove it: `etcdctl member remove {:x}`. Until then it counts as a \
-             member that has failed.",
+             member that has failed. If it runs and logs \"cluster ID mismatch\", its data is that of another cluster: stop it, \
+             move its data directory away, and start it with that flag.",
             member.member.id
         );
         finding(Warning, problem, advice)

@@ -16,6 +16,7 @@ pub mod members;
 pub mod metrics;
 pub mod sample;
 mod secrets;
+pub mod survey;
 pub mod switch;
 pub mod text;
 pub mod top;

@@ -1,6 +1,9 @@
 //! Metrics of a member, in the Prometheus text format.
 use golang::quoted_len;
 
+/// When the process has started, in seconds since 1970.
+pub(crate) const START_TIME: &str = "process_start_time_seconds";
+
 /// The samples of a `/metrics` page.
 #[derive(Default)]
 pub struct Metrics(Vec<Sample>);

@@ -34,7 +34,7 @@ fn lines(report: &Report, findings: &[Finding]) -> Vec<String> {
         let problem = format!("{}. {severity}: {}", at + 1, finding.problem);
         lines.extend([String::new(), problem, format!("   {}", finding.advice)]);
     }
-    let rows: Vec<Vec<String>> = report.members.iter().map(row).collect();
+    let rows: Vec<Vec<String>> = report.members.iter().map(|member| row(report, member)).collect();
     lines.push(String::new());
     lines.extend(terminal::table::columns(&HEADINGS, &rows).lines().map(str::to_owned));
     let quotas = quota_rows(report);
@@ -46,10 +46,24 @@ fn lines(report: &Report, findings: &[Finding]) -> Vec<String> {
     lines
 }
 
-fn row(member: &MemberReport) -> Vec<String> {
+/// Returns what the table shows instead of the role of a member that has not responded.
+fn absence(report: &Report, member: &MemberReport) -> &'static str {
+    let survey = &report.survey;
+    if member.is_refused() {
+        "refused"
+    } else if survey.is_split() && member.addresses().any(|address| survey.has_view_at(address)) {
+        "split off"
+    } else if member.addresses().any(|address| survey.has_wait_at(address)) {
+        "waits"
+    } else {
+        "no response"
+    }
+}
+
+fn row(report: &Report, member: &MemberReport) -> Vec<String> {
     let names = [member.name.clone(), member.endpoint.clone()];
     let Ok(responses) = &member.responses else {
-        let reason = if member.is_refused() { "refused" } else { "no response" };
+        let reason = absence(report, member);
         let empty = std::iter::repeat_n(String::new(), HEADINGS.len() - 3);
         return names.into_iter().chain([reason.to_owned()]).chain(empty).collect();
     };

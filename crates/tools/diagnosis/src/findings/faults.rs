@@ -1,8 +1,12 @@
 //! Turns the faults that members of Balsa currently observe into findings with the names of the members.
 use load::health::Fault;
 
+use super::restarts::has_seen_restart;
 use super::{Critical, Finding, Warning, finding, responding};
 use crate::collect::{MemberReport, MemberResponses, Report};
+
+/// A member's own advice begins with the case of different clusters, which this report has ruled out.
+const CUT_ADVICE: &str = "Both members run, so check the network and the firewalls between their peer URLs.";
 
 fn faults(responses: &MemberResponses) -> impl Iterator<Item = Fault> {
     responses.health().faults.into_iter()
@@ -29,6 +33,15 @@ pub(super) fn find(report: &Report) -> Vec<Finding> {
     found
 }
 
+/// Returns whether what `member` reports about `peer` may be from the downtime of that peer. If the link is still bad, a
+/// Balsa peer reports it too, and a Go peer is not connected.
+fn is_left_from_restart(report: &Report, member: &MemberReport, peer: &MemberReport) -> bool {
+    let is_sound = |responses: &MemberResponses| {
+        !responses.details.is_null() || responses.is_connected_to(member) == Some(true)
+    };
+    has_seen_restart(report, member, peer) && peer.responses.as_ref().is_ok_and(is_sound)
+}
+
 /// Returns `None` if another finding explains the fault.
 fn describe(report: &Report, member: &MemberReport, fault: &Fault) -> Option<Finding> {
     let (name, text, is_sick) = (&member.name, &fault.problem, fault.is_sick);
@@ -41,7 +54,10 @@ fn describe(report: &Report, member: &MemberReport, fault: &Fault) -> Option<Fin
         (_, Some(peer)) if is_sick => format!("{name} cannot serve: {text} ({}).", peer.name),
         _ if is_sick => format!("{name} cannot serve: {text}."),
         (_, Some(peer)) if peer.responses.is_err() => return None,
-        ("silent_peer", Some(peer)) => format!("{} is cut.", link(peer)),
+        (_, Some(peer)) if is_left_from_restart(report, member, peer) => return None,
+        ("silent_peer", Some(peer)) => {
+            return Some(finding(Warning, format!("{} is cut.", link(peer)), CUT_ADVICE));
+        }
         ("lossy_link", Some(peer)) => format!("{} is slow or loses packets.", link(peer)),
         ("lagging_peer", Some(peer)) if peer.responses.as_ref().is_ok_and(has_bad_disk) => return None,
         ("lagging_peer", Some(peer)) => format!("{} lags behind the leader {name}.", peer.name),

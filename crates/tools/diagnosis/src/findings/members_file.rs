@@ -1,11 +1,15 @@
 //! Passes on what keeps a cluster from the list in its `--members-file`.
 use super::Severity::Warning;
-use super::{Finding, finding, responding};
-use crate::collect::Report;
+use super::restarts::has_seen_restart;
+use super::{Finding, finding, is_explained, responding};
+use crate::collect::{MemberReport, Report};
 
 pub(super) fn find(report: &Report) -> Vec<Finding> {
     let waits = responding(report).filter_map(|(member, responses)| {
         let mut reason = responses.health().membership.waits_for?;
+        if report.members.iter().any(|other| is_superseded(report, member, other, &reason)) {
+            return None;
+        }
         // The health page has no names.
         for other in &report.members {
             reason = reason.replace(&format!("member {:x} ", other.member.id), &format!("{} ", other.name));
@@ -15,4 +19,16 @@ pub(super) fn find(report: &Report) -> Vec<Finding> {
         Some(finding(Warning, problem, format!("The cluster waits, because {reason}")))
     });
     waits.collect()
+}
+
+/// Returns whether `reason` is about `other`, and the report knows more about that member than `leader` does.
+fn is_superseded(report: &Report, leader: &MemberReport, other: &MemberReport, reason: &str) -> bool {
+    let Some(state) = reason.strip_prefix(&format!("member {:x} ", other.member.id)) else { return false };
+    if state.starts_with("cannot use its data") {
+        // Only the member itself says whether its data can be given up.
+        return is_explained(report, other);
+    }
+    let is_absent = state.starts_with("does not answer") || state.starts_with("is not connected");
+    let is_back = other.responses.as_ref().is_ok_and(|responses| responses.status.leader != 0);
+    is_absent && is_back && has_seen_restart(report, leader, other)
 }

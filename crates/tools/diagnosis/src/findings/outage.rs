@@ -19,7 +19,7 @@ fn names(report: &Report, holds: impl Fn(&MemberResponses) -> bool) -> Option<St
 }
 
 /// Returns the value of a flag of a member. Go etcd only tells its command line, where a value can be empty.
-fn flag(responses: &MemberResponses, name: &str) -> Option<String> {
+pub(super) fn flag(responses: &MemberResponses, name: &str) -> Option<String> {
     let page: Value =
         serde_json::from_str(&responses.pages.iter().find(|(name, _)| *name == "variables.json")?.1).ok()?;
     if page["config"].is_object() {
@@ -35,6 +35,10 @@ fn flag(responses: &MemberResponses, name: &str) -> Option<String> {
             .unwrap_or_default()
             .into(),
     )
+}
+
+pub(super) fn has_members_file(report: &Report) -> bool {
+    responding(report).any(|(_, responses)| flag(responses, "members-file").is_some())
 }
 
 /// Like [`flag`], as a word for a shell. A member chooses the text, so it must not end the quotes.
@@ -54,7 +58,7 @@ fn has_problem(responses: &MemberResponses, problem: &str) -> bool {
     responses.health().peers.iter().any(|peer| peer.problem.as_deref() == Some(problem))
 }
 
-fn has_moved(responses: &MemberResponses) -> bool {
+pub(super) fn has_moved(responses: &MemberResponses) -> bool {
     let flags = responses.health().flags;
     flags.peer_urls_differ && !flags.update_peer_urls
 }
@@ -73,8 +77,9 @@ pub(super) fn no_response(report: &Report) -> Finding {
     } else {
         format!(
             "Check that the members run, that --endpoints is right, and that this machine reaches them. A member that does not start \
-             gives the reason in its last log line. Go etcd is also silent after a start without a quorum; if a majority is lost for \
-             good, stop it and see `etcdutl recover --help`. {SALVAGE}"
+             gives the reason in its last log line. If the logs have \"cluster ID mismatch\", the members were first started with \
+             different values of --initial-cluster or its token, and the wrong ones need an empty data directory. Go etcd is also \
+             silent after a start without a quorum; if a majority is lost for good, stop it and see `etcdutl recover --help`. {SALVAGE}"
         )
     };
     finding(Critical, "No member responds.", advice)
@@ -104,6 +109,12 @@ pub(super) fn no_leader(report: &Report) -> String {
         return format!(
             "The addresses have changed: the flags of {names} have other peer URLs than the cluster. Put the new ones into \
              --initial-cluster, and restart all members with --update-peer-urls. No data is lost.{rest}"
+        );
+    }
+    if report.survey.is_split() {
+        return format!(
+            "Members of different clusters form no quorum, so see that finding first. {}",
+            last_resort(report)
         );
     }
     if available >= needed || names(report, |responses| has_problem(responses, "rejected")).is_some() {
@@ -211,7 +222,7 @@ pub(super) fn strays(report: &Report) -> Vec<Finding> {
             found.push(finding(Critical, format!("{} says: {problem}.", member.name), format!("{advice}.")));
         }
     }
-    for (endpoint, error) in &report.strays {
+    for (endpoint, error) in report.strays.iter().filter(|(endpoint, _)| !report.survey.explains(endpoint)) {
         found.push(match error {
             Some(error) => finding(
                 Warning,
@@ -243,7 +254,8 @@ pub(super) fn flags(report: &Report) -> Vec<Finding> {
             "Remove the flag from its settings, and then restart it.",
         )
     });
-    let moved = names(report, has_moved).map(|names| {
+    // The advice for a split includes the new URLs.
+    let moved = names(report, has_moved).filter(|_| !report.survey.is_split()).map(|names| {
         let problem = format!("The flags of {names} have other peer URLs than the cluster has stored.");
         finding(super::Severity::Note, problem, "If its address has changed, run `etcdctl member update`, or restart all members with --update-peer-urls.")
     });

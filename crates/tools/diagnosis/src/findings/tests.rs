@@ -7,6 +7,7 @@ use serde_json::Value;
 use super::*;
 use crate::error::QueryError;
 use crate::metrics::Metrics;
+use crate::survey::{Survey, View, Wait};
 use crate::switch::{Compatibility, MemberRelease, V2Api};
 
 fn member(id: u64) -> MemberReport {
@@ -51,6 +52,7 @@ fn healthy_report() -> Report {
         members,
         list_error: None,
         strays: Vec::new(),
+        survey: Survey::default(),
         login_error: None,
         hash_revision: 9,
         public: None,
@@ -476,4 +478,115 @@ fn different_checks_come_before_any_advice_by_majority() {
     let found = find(&report);
     assert!(found[0].advice.starts_with("Restart m2 with `--emulated-version=3.5.33`"), "{found:?}");
     assert!(found[1].advice.contains("do not go by the majority"), "{found:?}");
+}
+
+/// Returns the view of member `id` in a cluster of the members 1 to `size`.
+fn view(cluster_id: u64, id: u64, size: u64, has_served: &[u64]) -> View {
+    let entry = |id: u64| Member {
+        id,
+        name: format!("m{id}"),
+        peer_ur_ls: vec![format!("http://m{id}:2380")],
+        client_ur_ls: has_served.contains(&id).then(|| format!("http://m{id}:2379")).into_iter().collect(),
+        ..Member::default()
+    };
+    View {
+        addresses: vec![format!("http://m{id}:2379")],
+        cluster_id,
+        member_id: Some(id),
+        members: (1..=size).map(entry).collect(),
+        ..View::default()
+    }
+}
+
+/// Returns the findings for a cluster whose third member does not respond.
+fn findings_with_views(views: impl IntoIterator<Item = View>) -> Vec<Finding> {
+    let mut report = healthy_report();
+    report.members[2].responses = Err("timeout".into());
+    for view in views {
+        report.survey.add(view);
+    }
+    find(&report)
+}
+
+#[test]
+fn member_of_another_cluster_gets_the_step_that_fits_its_entry() {
+    for (size, has_served, cause, step) in [
+        (
+            3,
+            &[1, 2][..],
+            "--initial-cluster-token",
+            "Start m3 at http://m3:2379 with --initial-cluster-state=existing",
+        ),
+        (3, &[1, 2, 3], "--initial-cluster-token", "run `etcdctl member replace 3`"),
+        (2, &[1, 2], "list different members", "Add m3 at http://m3:2379, one at a time"),
+        (3, &[], "--initial-cluster-token", "Stop all members"),
+    ] {
+        let found = findings_with_views([
+            view(7, 1, size, has_served),
+            view(7, 2, size, has_served),
+            view(8, 3, 3, &[]),
+        ]);
+        assert_eq!(found.len(), 1, "{found:?}");
+        assert!(found[0].problem.contains(cause) && found[0].advice.contains(step), "{found:?}");
+    }
+}
+
+#[test]
+fn equal_ids_are_one_member_only_if_they_are_one_process() {
+    let is_split = |change: fn(&mut View)| {
+        let first = View { start_s: Some(5.0), ..view(7, 1, 1, &[1]) };
+        let mut second = View { addresses: vec!["alias:2379".to_owned()], ..first.clone() };
+        change(&mut second);
+        let mut survey = Survey::default();
+        survey.add(first);
+        survey.add(second);
+        survey.is_split()
+    };
+    assert!(!is_split(|_| {}));
+    assert!(!is_split(|view| view.start_s = None));
+    assert!(is_split(|view| view.start_s = Some(6.0)));
+    assert!(is_split(|view| view.members[0].client_ur_ls.clear()));
+}
+
+#[test]
+fn member_that_runs_is_never_to_be_replaced() {
+    let found = findings_with_views([view(7, 1, 3, &[1, 2, 3]), view(7, 3, 3, &[1, 2, 3])]);
+    assert!(found[0].advice.starts_with("It runs"), "{found:?}");
+
+    let mut report = healthy_report();
+    report.members[2].responses = Err("connection refused".into());
+    let variables = r#"{"config": {"members-file": "/members"}}"#.to_owned();
+    report.members[0].responses.as_mut().unwrap().pages.push(("variables.json", variables));
+    assert!(find(&report)[0].advice.ends_with("Keep its files, which may be the only copy."));
+
+    let reason = "this member cannot use its data, and waits: its log is damaged".to_owned();
+    report.survey.waits.push(Wait { addresses: vec!["http://m3:2379".to_owned()], reason });
+    let expected = finding(
+        Critical,
+        "m3 runs, but does not serve: this member cannot use its data, and waits.",
+        "Its reason: its log is damaged. Its log has the details.",
+    );
+    assert_eq!(find(&report), [expected]);
+}
+
+#[test]
+fn downtime_of_a_restarted_member_is_no_bad_link() {
+    let found = |uptimes_s: [u32; 3], observer: usize, peer: &str| {
+        findings_after(|report| {
+            report.time += Duration::from_secs(1000);
+            for (member, uptime_s) in report.members.iter_mut().zip(uptimes_s) {
+                let responses = member.responses.as_mut().unwrap();
+                responses.metrics =
+                    Ok(Metrics::parse(&format!("process_start_time_seconds {}", 1000 - uptime_s)));
+                responses.details = serde_json::json!({});
+            }
+            report.members[observer].responses.as_mut().unwrap().details["faults"] =
+                serde_json::json!([{"cause": "silent_peer", "peer_id": peer}]);
+        })
+    };
+    let cut = "Warning: The link between m1 and m3 is cut.\n";
+    assert_eq!(found([30, 20, 10], 0, "3"), "");
+    assert_eq!(found([30, 20, 10], 2, "1"), cut, "the restarted member reports it");
+    assert_eq!(found([10, 10, 10], 0, "3"), cut, "all have started together");
+    assert_eq!(found([300, 200, 100], 0, "3"), cut, "the restart is long ago");
 }
