@@ -20,7 +20,7 @@ fn succeed(command: &mut Command) {
 fn click_through(etcd: &Path, product: &str) {
     cluster::external::require_program("chromium");
     assert!(Path::new(WEB).join("node_modules").exists(), "run npm ci --prefix crates/tools/console/web");
-    for file in ["keys", "views", "safety", "overview"] {
+    for file in ["keys", "views", "safety", "editing", "overview"] {
         let dir = tempfile::tempdir().unwrap();
         let mut setup = Setup::new(etcd, 3, &dir.path().join("cluster"));
         setup.flags.extend(["--bcrypt-cost=4".to_owned(), "--max-txn-ops=5000".to_owned()]);

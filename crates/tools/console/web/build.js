@@ -19,7 +19,7 @@ const notices = Object.entries(packages)
   .filter(([dir, { dev }]) => dir && !dev)
   .map(
     ([dir, { version }]) =>
-      `${basename(dir)} ${version}\n\n${readFileSync(`${dir}/LICENSE`, "utf8").trim()}\n`,
+      `${dir.split("node_modules/").at(-1)} ${version}\n\n${readFileSync(`${dir}/LICENSE`, "utf8").trim()}\n`,
   );
 
 for (const { path, text } of [...outputFiles, { path: "dist/NOTICE", text: notices.join("\n") }]) {

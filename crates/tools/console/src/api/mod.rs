@@ -2,6 +2,8 @@
 mod access;
 mod changes;
 mod earlier;
+mod export;
+mod folder;
 mod history;
 mod keys;
 mod leases;
@@ -80,6 +82,12 @@ impl Api {
             "preview" => plans.preview(source, past, parse(body)?).await?,
             "restore" => return streams.start(source, plans.take(parse(body)?)?, restore::apply),
             "write" => write::write(source, parse(body)?).await?,
+            "countFolder" => folder::count(source, past, parse(body)?).await?,
+            "deleteFolder" => folder::delete(source, parse(body)?).await?,
+            "export" => {
+                let export = export::open(source, past, parse(body)?).await?;
+                return streams.start(source, export, export::send);
+            }
             "leases" => leases::list(source, parse(body)?).await?,
             "lease" => leases::show(source, parse(body)?).await?,
             "access" => access::show(source).await?,

@@ -3,6 +3,7 @@ use std::fmt::{self, Display, Write};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use kubernetes::{Decoded, secrets};
+use proto::mvccpb::KeyValue;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -28,19 +29,12 @@ pub async fn show(source: &Source, past: &Past, request: Request) -> Result<Valu
     let state = past.state(source, request.moment, &request.key.0).await?;
     let Some(kv) = state.get(&request.key.0).await? else { return Ok(Value::Null) };
     let decoded = kubernetes::decode(&kv.value);
-    // The kind does not tell if the value is damaged or not from Kubernetes.
-    let is_below_secrets = secrets::is_below_secrets(&kv.key);
-    let (kind, is_secret) = match &decoded {
+    let is_secret = is_secret(&kv, &decoded);
+    let kind = match &decoded {
         Decoded::Object(object) | Decoded::UnknownKind(object) => {
-            let lists_secret = object.kind.ends_with("List") && secrets::names_secret_kind(&kv.value);
-            (
-                Some(format!("{} {}", object.kind, object.api_version)),
-                object.is_secret() || lists_secret || is_below_secrets,
-            )
+            Some(format!("{} {}", object.kind, object.api_version))
         }
-        Decoded::Encrypted { .. } => (None, false),
-        Decoded::TooComplex | Decoded::Unsupported(_) => (None, true),
-        _ => (None, is_below_secrets || secrets::names_secret_kind(&kv.value)),
+        _ => None,
     };
     Ok(json!({
         "revision": kv.mod_revision,
@@ -53,6 +47,21 @@ pub async fn show(source: &Source, past: &Past, request: Request) -> Result<Valu
         "isSecret": is_secret,
         "content": (request.reveal || !is_secret).then(|| forms(&kv.value, &decoded)),
     }))
+}
+
+/// Returns whether a value may be a Secret in plain text.
+pub fn is_secret(kv: &KeyValue, decoded: &Decoded<'_>) -> bool {
+    // The kind does not tell if the value is damaged or not from Kubernetes.
+    let is_below_secrets = secrets::is_below_secrets(&kv.key);
+    match decoded {
+        Decoded::Object(object) | Decoded::UnknownKind(object) => {
+            let lists_secret = object.kind.ends_with("List") && secrets::names_secret_kind(&kv.value);
+            object.is_secret() || lists_secret || is_below_secrets
+        }
+        Decoded::Encrypted { .. } => false,
+        Decoded::TooComplex | Decoded::Unsupported(_) => true,
+        _ => is_below_secrets || secrets::names_secret_kind(&kv.value),
+    }
 }
 
 fn forms(value: &[u8], decoded: &Decoded<'_>) -> Value {

@@ -222,6 +222,8 @@ export interface Calls {
     { plan: number; lines: string[]; writes: number; namespace: string | null },
   ];
   write: [{ key: string; revision: number; change: { put: string } | "delete" }, { revision: number }];
+  countFolder: [{ prefix: string }, { count: number; revision: number; hasObjects: boolean }];
+  deleteFolder: [{ prefix: string; count: number; revision: number }, { revision: number }];
   leases: [{ offset: number }, { leases: Lease[]; total: number; pageSize: number }];
   lease: [{ id: string; offset: number }, { lease: Lease | null; pageSize: number }];
   access: [object, Access];
@@ -233,13 +235,26 @@ export type StreamRequest<N> = N extends "search"
   ? Moment & { text: string; inValues: boolean }
   : N extends "restore"
     ? { plan: number }
-    : { prefix: string };
+    : N extends "export"
+      ? Moment & { prefix: string; reveal: boolean }
+      : { prefix: string };
 
 /** The messages of each stream. */
 export interface Streams {
   changes: { events: (Change & { key: string })[]; total: number };
   /** The last message has the outcome. */
   restore: { done: number; lines?: string[] };
+  export: {
+    /** The next part of the file. */
+    text: string;
+    revision: number;
+    total: number;
+    keys: number;
+    /** `leased` and `secrets` count the keys that are left out. */
+    leased: number;
+    secrets: number;
+    isDone: boolean;
+  };
   activity: { tree: Usage; seconds: number };
   space: {
     /** Missing while the database is copied. `read` and `total` then count bytes, otherwise keys. */

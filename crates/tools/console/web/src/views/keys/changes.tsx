@@ -5,7 +5,7 @@ import type { Change, Streams } from "../../api";
 import { count, relative, size } from "../../lib/format";
 import { useStream } from "../../lib/hooks";
 import { link } from "../../lib/route";
-import { Badge, Empty, Path, Table } from "../../parts/basics";
+import { Badge, Empty, type Parent, Path, Table } from "../../parts/basics";
 import { Await } from "../../parts/notice";
 import { forgetMeasurements } from "../space/measurement";
 
@@ -22,7 +22,11 @@ export function ChangeBadge({ version }: Pick<Change, "version">): JSX.Element {
   return version === 1 ? <Badge tone="good">created</Badge> : <Badge>version {version}</Badge>;
 }
 
-export function Changes({ folder, prefix }: { folder: string; prefix: string }): JSX.Element {
+export function Changes({
+  folder,
+  prefix,
+  children,
+}: Parent & { folder: string; prefix: string }): JSX.Element {
   const loaded = useStream("changes", { prefix: folder }, merge);
   const [paused, setPaused] = useState<Batch>();
   return (
@@ -46,6 +50,7 @@ export function Changes({ folder, prefix }: { folder: string; prefix: string }):
         <button onClick={() => setPaused(paused ? undefined : loaded.data)}>
           {paused ? "Resume" : "Pause"}
         </button>
+        {children}
       </div>
       <Await loaded={{ ...loaded, data: paused ?? loaded.data }}>
         {({ events, total }) =>

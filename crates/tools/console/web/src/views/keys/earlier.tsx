@@ -6,6 +6,7 @@ import { useCall } from "../../lib/hooks";
 import { link, type ViewProps } from "../../lib/route";
 import { Badge, Empty, Path, Prose, Table } from "../../parts/basics";
 import { Await } from "../../parts/notice";
+import { FolderActions } from "./folder";
 import { momentOf, sameTree } from "./moment";
 import { Restore } from "./restore";
 
@@ -51,6 +52,7 @@ export function Earlier({ folder, params, session, epoch, refresh }: Props): JSX
             Live changes
           </a>
         )}
+        {!namespace && <FolderActions folder={folder} moment={moment} session={session} refresh={refresh} />}
         <Restore
           target={{ key: folder, isPrefix: true, namespace, ...moment }}
           session={session}

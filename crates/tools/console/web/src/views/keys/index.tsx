@@ -6,8 +6,9 @@ import { Choice, Empty, IconButton } from "../../parts/basics";
 import { Changes } from "./changes";
 import { Detail } from "./detail";
 import { Earlier } from "./earlier";
+import { FolderActions } from "./folder";
 import { Matches } from "./matches";
-import { MomentBar, sameTree } from "./moment";
+import { MomentBar, momentOf, sameTree } from "./moment";
 import { Tree } from "./tree";
 import { Editor } from "./write";
 
@@ -68,7 +69,9 @@ export function Keys({ params, session }: ViewProps): JSX.Element {
             refresh={refresh}
           />
         ) : (
-          <Changes key={folder} folder={folder} prefix={prefix} />
+          <Changes key={folder} folder={folder} prefix={prefix}>
+            <FolderActions folder={folder} moment={momentOf(params)} session={session} refresh={refresh} />
+          </Changes>
         )}
       </section>
       {isCreating && <Editor name={key?.replace(/[^/]*$/, "") ?? folder} onClose={onCreated} />}

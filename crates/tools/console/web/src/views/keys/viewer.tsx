@@ -11,6 +11,7 @@ import {
   secretTexts,
   withoutManagedFields,
 } from "../../lib/content";
+import { saveFile } from "../../lib/download";
 import { segments } from "../../lib/format";
 import { link, type Params } from "../../lib/route";
 import { Choice, Empty, Icon, Table } from "../../parts/basics";
@@ -114,9 +115,5 @@ function Copy({ text }: { text: string }): JSX.Element {
 }
 
 function download(key: string, content: Content): void {
-  const href = URL.createObjectURL(
-    new Blob([fromBase64(content.base64).slice()], { type: "application/octet-stream" }),
-  );
-  Object.assign(document.createElement("a"), { href, download: `${segments(key).at(-1)}.bin` }).click();
-  URL.revokeObjectURL(href);
+  saveFile(`${segments(key).at(-1)}.bin`, [fromBase64(content.base64).slice()]);
 }

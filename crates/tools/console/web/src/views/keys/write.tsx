@@ -1,12 +1,15 @@
 // The dialogs that create, edit and delete a key. Each asks before it writes.
 import type { JSX } from "preact";
 import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
-import type { Calls, Problem, Value } from "../../api";
-import { call } from "../../lib/client";
-import { fromBase64, fromHex, toBase64, toHex, toText } from "../../lib/content";
+import type { Problem, Value } from "../../api";
+import { call, type Result } from "../../lib/client";
+import { fromBase64, toBase64 } from "../../lib/content";
+import { BOM, type Draft, fromDraft, toDraft } from "../../lib/draft";
 import { useLeaveWarning } from "../../lib/hooks";
-import type { Parent } from "../../parts/basics";
+import { guessSyntax, type Syntax } from "../../lib/syntax";
+import type { Parent, Tone } from "../../parts/basics";
 import { Diff } from "../../parts/code";
+import { describeMistake, ValueEditor } from "../../parts/editor";
 import { Notice } from "../../parts/notice";
 
 const BAD_HEX: Problem = {
@@ -51,12 +54,17 @@ export function Dialog({
   );
 }
 
-function Confirm({
-  verb,
-  request,
-  onClose,
-  children,
-}: Partial<Parent> & Pick<Props, "onClose"> & { verb: string; request: Calls["write"][0] }): JSX.Element {
+interface ConfirmProps extends Partial<Parent> {
+  verb: string;
+  tone: Tone;
+  send: () => Promise<Result<unknown>>;
+  /** Is offered after a failure. */
+  retry?: () => void;
+  onDone: () => void;
+  onCancel: () => void;
+}
+
+export function Confirm({ verb, tone, send, retry, onDone, onCancel, children }: ConfirmProps): JSX.Element {
   const [state, setState] = useState<{ isBusy?: boolean; problem?: Problem }>({});
   const buttons = useRef<HTMLDivElement>(null);
   useLayoutEffect(() => buttons.current?.querySelector("button")?.focus(), []);
@@ -64,22 +72,19 @@ function Confirm({
     // The second half of a double click on the previous button is no confirmation.
     if (state.isBusy || event.detail > 1) return;
     setState({ isBusy: true });
-    const { problem } = await call("write", request);
+    const { problem } = await send();
     if (problem) setState({ problem });
-    else onClose(request.key);
+    else onDone();
   };
   return (
     <>
-      {state.problem && <Notice problem={state.problem} />}
+      {state.problem && <Notice problem={state.problem} retry={retry} />}
       <div ref={buttons} class="actions">
         {children}
-        <button name="cancel" disabled={state.isBusy} onClick={() => onClose()}>
+        <button name="cancel" disabled={state.isBusy} onClick={onCancel}>
           Cancel
         </button>
-        <button
-          class={request.change === "delete" ? "primary critical" : "primary good"}
-          onClick={(event) => void write(event)}
-        >
+        <button class={`primary ${tone}`} onClick={(event) => void write(event)}>
           {state.isBusy ? "Writing…" : verb}
         </button>
       </div>
@@ -87,12 +92,12 @@ function Confirm({
   );
 }
 
-function Bypass({ value }: { value?: Value }): JSX.Element | null {
-  return value?.kind ? (
+export function Bypass(): JSX.Element {
+  return (
     <p class="notice warning">
       This bypasses the checks and finalizers of Kubernetes. Prefer kubectl if it works.
     </p>
-  ) : null;
+  );
 }
 
 export function Deletion({ name, value, onClose }: Props & { value: Value }): JSX.Element {
@@ -100,111 +105,95 @@ export function Deletion({ name, value, onClose }: Props & { value: Value }): JS
     <Dialog title="Delete this key?" onClose={onClose}>
       <p class="data">{name}</p>
       <p class="muted">It is only deleted if it has not changed since revision {value.revision}.</p>
-      <Bypass value={value} />
+      {value.kind && <Bypass />}
       <Confirm
         verb="Delete"
-        request={{ key: name, revision: value.revision, change: "delete" }}
-        onClose={onClose}
+        tone="critical"
+        send={() => call("write", { key: name, revision: value.revision, change: "delete" })}
+        onDone={() => onClose(name)}
+        onCancel={() => onClose()}
       />
     </Dialog>
   );
 }
 
-/** Returns a value in a form that survives a text area, which turns all line breaks into line feeds. */
-function editable(value?: Value): {
-  text: string;
-  isHex: boolean;
-  encode: (text: string) => Uint8Array | null;
-} {
-  const bytes = fromBase64(value?.content?.base64 ?? "");
-  const stored = toText(bytes);
-  const lineBreak = stored?.includes("\r") ? "\r\n" : "\n";
-  const text = stored?.replace(/\r\n?/g, "\n") ?? "";
-  if (text.replaceAll("\n", lineBreak) !== stored)
-    return { text: toHex(bytes), isHex: true, encode: fromHex };
-  return { text, isHex: false, encode: (text) => new TextEncoder().encode(text.replaceAll("\n", lineBreak)) };
-}
-
 /** Breaks long lines after their commas, so that a small change of compact JSON is easy to see. */
-function unfold(text: string): string {
-  return text.replace(/^.{200,}/gm, (line) => line.replaceAll(",", ",\n"));
-}
-
-function isJson(text: string): boolean {
-  try {
-    JSON.parse(text);
-    return true;
-  } catch {
-    return false;
-  }
+function unfold({ text, hasBom }: Draft): string {
+  return (hasBom ? BOM : "") + text.replace(/^.{200,}/gm, (line) => line.replaceAll(",", ",\n"));
 }
 
 export function Editor({ name, value, onClose }: Props): JSX.Element {
-  const original = useMemo(() => editable(value), [value]);
+  const original = useMemo(() => toDraft(fromBase64(value?.content?.base64 ?? "")), [value]);
   const [key, setKey] = useState(name);
-  const [text, setText] = useState(original.text);
+  const [draft, setDraft] = useState(original);
+  const [chosenSyntax, chooseSyntax] = useState<Syntax>();
   /** The bytes under review, or null if the text is invalid. */
   const [bytes, setBytes] = useState<Uint8Array | null>();
-  const isChanged = text !== original.text;
-  const close = (written?: string): void => {
-    if (written ?? (!isChanged || confirm("Discard your edit?"))) onClose(written);
+  // The guess rests on the stored value, so that a mistake in the first line does not end the checks.
+  const syntax = original.isHex ? "text" : (chosenSyntax ?? guessSyntax(key, original.text || draft.text));
+  const mistake = bytes && describeMistake(draft.text, syntax);
+  const isChanged = draft.text !== original.text || draft.hasBom !== original.hasBom;
+  const cancel = (): void => {
+    if (!isChanged || confirm("Discard your edit?")) onClose();
   };
   useLeaveWarning(isChanged);
-  const form = useRef<HTMLFormElement>(null);
-  useLayoutEffect(() => form.current?.querySelector<HTMLElement>("input, textarea")?.focus(), [bytes]);
+  const keyInput = useRef<HTMLInputElement>(null);
+  useLayoutEffect(() => keyInput.current?.focus(), [bytes]);
   const review = (event: Event): void => {
     event.preventDefault();
-    setBytes(original.encode(text));
+    setBytes(fromDraft(draft));
   };
   return (
     <Dialog title={bytes ? "Write this change?" : value ? "Edit the value" : "New key"} onClose={onClose}>
       {(bytes ?? value) && <p class="data">{key}</p>}
-      <Bypass value={value} />
-      {bytes ? (
+      {value?.kind && <Bypass />}
+      {bytes && (
         <>
-          <Diff before={unfold(original.text)} after={unfold(text)} format="text" />
-          {value?.content?.json && !original.isHex && !isJson(text) && (
-            <p class="notice warning">The value is no longer valid JSON.</p>
-          )}
+          <Diff before={unfold(original)} after={unfold(draft)} format="text" />
+          {mistake && <p class="notice warning">{mistake}</p>}
           <Confirm
             verb="Write"
-            request={{ key, revision: value?.revision ?? 0, change: { put: toBase64(bytes) } }}
-            onClose={close}
+            tone="good"
+            send={() =>
+              call("write", { key, revision: value?.revision ?? 0, change: { put: toBase64(bytes) } })
+            }
+            onDone={() => onClose(key)}
+            onCancel={cancel}
           >
             <button onClick={() => setBytes(undefined)}>Back</button>
           </Confirm>
         </>
-      ) : (
-        <form ref={form} onSubmit={review}>
-          {!value && (
-            <label>
-              Key{" "}
-              <input
-                required
-                spellcheck={false}
-                value={key}
-                onInput={(event) => setKey(event.currentTarget.value)}
-              />
-            </label>
-          )}
+      )}
+      {/* The editor stays during the review, so that it keeps its cursor and the steps to undo. */}
+      <form hidden={Boolean(bytes)} onSubmit={review}>
+        {!value && (
           <label>
-            {original.isHex ? "Value in hex, because it is not plain text" : "Value"}
-            <textarea
-              rows={14}
+            Key{" "}
+            <input
+              ref={keyInput}
+              required
               spellcheck={false}
-              value={text}
-              onInput={(event) => setText(event.currentTarget.value)}
+              value={key}
+              onInput={(event) => setKey(event.currentTarget.value)}
             />
           </label>
-          {bytes === null && <Notice problem={BAD_HEX} />}
-          <div class="actions">
-            <button type="button" name="cancel" onClick={() => close()}>
-              Cancel
-            </button>
-            <button class="primary good">Review</button>
-          </div>
-        </form>
-      )}
+        )}
+        <ValueEditor
+          original={original}
+          draft={draft}
+          setDraft={setDraft}
+          syntax={syntax}
+          chooseSyntax={chooseSyntax}
+          hasFocus={Boolean(value) && !bytes}
+        />
+        {bytes === null && <Notice problem={BAD_HEX} />}
+        <div class="actions">
+          <button type="button" name="cancel" onClick={cancel}>
+            Cancel
+          </button>
+          <button class="primary good">Review</button>
+        </div>
+      </form>
     </Dialog>
   );
 }
