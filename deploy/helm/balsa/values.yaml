@@ -51,6 +51,10 @@ autoCompaction:
   # Set "0" if the client compacts the history itself, as kube-apiserver does.
   retention: 1h
 
+# The release of Go etcd 3.5 or 3.6 that the data comes from, such as "3.5.16". That release can read the data for as
+# long as this is set. Removing it raises the cluster version to 3.7.
+emulatedVersion: ""
+
 # Switching TLS on later takes a short outage. README.md shows how.
 tls:
   enabled: false
@@ -164,7 +168,7 @@ commonLabels: {}
 commonAnnotations: {}
 podLabels: {}
 podAnnotations: {}
-# Further flags of etcd, for example [--log-level=debug].
+# Further flags of etcd, for example [--log-level=debug]. Helm replaces the whole list with each change.
 extraArgs: []
 extraEnv: []
 extraVolumes: []

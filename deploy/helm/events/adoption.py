@@ -21,7 +21,7 @@ secret() { kubectl get secret $1 -o "jsonpath={.data.$2}" | base64 -d; }
 secret app-etcd etcd-root-password | kubectl create secret generic balsa-root --from-file=password=/dev/stdin
 secret app-etcd-jwt-token 'jwt-token\.pem' | kubectl create secret generic balsa-jwt --from-file=key=/dev/stdin
 
-printf '\nextraArgs: [--emulated-version=%s]\n' $version >> balsa.yaml
+printf '\nemulatedVersion: "%s"\n' $version >> balsa.yaml
 kubectl delete -f go-etcd.yaml
 kubectl wait --for=delete --timeout=5m pod/app-etcd-0 pod/app-etcd-1 pod/app-etcd-2
 helm install balsa "$CHART" -f adopt.yaml -f balsa.yaml --wait
@@ -92,8 +92,7 @@ def adopt_and_go_back(stage: Stage, go_etcd: Path) -> None:
         shutil.copy(CHART.parent / "bitnami/adopt.yaml", release.directory)
         release.values["fullnameOverride"] = "app-etcd"
         release.values["auth"] = {"rootPasswordSecret": "balsa-root", "jwtSecret": "balsa-jwt"}
-        # The commands append extraArgs to the file.
-        lines = [f"{name}: {json.dumps(value)}" for name, value in release.values.items() if name != "extraArgs"]
+        lines = [f"{name}: {json.dumps(value)}" for name, value in release.values.items()]
         (release.directory / "balsa.yaml").write_text("\n".join(lines))
         switch(release, ADOPT)
 

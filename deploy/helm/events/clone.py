@@ -10,7 +10,7 @@ from .stage import Stage
 from .support import eventually, require, run
 
 REASON = "its peer URLs differ from those in its data"
-# These are the commands of docs/kubernetes-data.md.
+# These are the commands of docs/kubernetes-data.md, for a copy without TLS that has a backup of its own.
 START_COPY = r"""
 kubectl delete secret -l owner=helm,name=balsa
 kubectl delete statefulset,service,configmap,serviceaccount,pdb,networkpolicy \

@@ -1,6 +1,7 @@
 """Brings data into waiting pods, with the commands of docs/kubernetes-data.md."""
 
 import re
+import shlex
 import shutil
 import time
 from datetime import UTC, datetime
@@ -14,13 +15,26 @@ MANUAL = REPOSITORY / "docs/kubernetes-data.md"
 LATE_KEY = "after-the-restored-point"
 
 
+def shell_function(name: str) -> str:
+    """Returns the manual's definition of a shell function."""
+    function = re.search(rf"(?ms)^{name}\(\) [{{(].*?^[}})]$", MANUAL.read_text())
+    if not function:
+        raise Failure(f"{MANUAL} does not define {name}(); adapt this event to its commands")
+    return function[0]
+
+
+def save(release: Release) -> None:
+    """Saves and checks snapshot.db with the manual's own shell function."""
+    variables = f"export PATH={shlex.quote(str(release.node.bin_dir))}:$PATH"
+    if release.client.password:
+        variables += f" ETCDCTL_USER=root ETCDCTL_PASSWORD={release.client.password}"
+    release.shell(f"{variables}\n{shell_function('save')}\nsave {release.name}-0 snapshot.db")
+
+
 def restore(release: Release, arguments: str) -> None:
     """Runs the manual's own shell function in the first pod, once all pods wait for data."""
-    function = re.search(r"(?ms)^ *restore\(\) \{.*?^ *\}$", MANUAL.read_text())
-    if not function:
-        raise Failure(f"{MANUAL} does not define restore(); adapt this event to its commands")
     checks.wait_idle(release, "has no data")
-    release.shell(f"{function[0]}\nrestore {release.name}-0 {arguments}")
+    release.shell(f"{shell_function('restore')}\nrestore {release.name}-0 {arguments}")
 
 
 def check_restored(release: Release, seen_revision: int) -> None:
@@ -47,7 +61,7 @@ def from_snapshot(stage: Stage) -> None:
     with stage.step("save", source):
         contents.install(source, replicaCount=1)
         saved_keys = source.writer.acknowledged.copy()
-        source.shell("kubectl exec balsa-0 -- etcdctl snapshot save - > snapshot.db")
+        save(source)
         shutil.copy(source.directory / "snapshot.db", target.directory)
         seen_revision = write_late_key(source)
         source.writer.stopped.set()

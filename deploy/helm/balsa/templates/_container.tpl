@@ -52,6 +52,9 @@ args:
   - --backup-key-file=/etc/etcd/backup/key
   {{- end }}
   {{- end }}
+  {{- with .Values.emulatedVersion }}
+  - {{ print "--emulated-version=" . | quote }}
+  {{- end }}
   {{- range .Values.extraArgs }}
   - {{ quote . }}
   {{- end }}

@@ -5,6 +5,13 @@
   {{- fail "memberCount exceeds replicaCount, but each member needs a pod. Set memberCount=0 to list all pods." }}
 {{- end }}
 
+{{- if and .Values.emulatedVersion (include "balsa.extraEmulatedVersion" .) }}
+  {{- fail (cat
+    "The emulated version is set twice. Keep emulatedVersion, and remove --emulated-version from extraArgs and"
+    "ETCD_EMULATED_VERSION from extraEnv."
+  ) }}
+{{- end }}
+
 {{- with .Values.tls }}
   {{- if and (not .enabled) (or .certManager.enabled .clientCertAuth) }}
     {{- fail "tls.certManager and tls.clientCertAuth need tls.enabled=true." }}
@@ -40,6 +47,22 @@
     "To change the URLs with a short outage, add --update-peer-urls to extraArgs, upgrade, and restart all pods at once:"
     (print "  " (include "balsa.deletePodsCommand" .))
   )) }}
+{{- end }}
+{{- end }}
+
+{{/* Helm replaces lists, so a new flag in extraArgs drops an emulated version that was in that list. */}}
+{{- define "balsa.checkEmulation" -}}
+{{- with $version := include "balsa.droppedEmulatedVersion" . }}
+  {{- $liveArgs := include "balsa.liveArgs" $ | fromJsonArray }}
+  {{- range $.Values.extraArgs }}
+    {{- if not (has . $liveArgs) }}
+      {{- fail (join "\n" (list
+        (printf "This upgrade adds a flag and drops --emulated-version, so Go etcd %s could no longer read the data." $version)
+        (printf "To keep that rollback, add --set %semulatedVersion=%s." (include "balsa.valuePrefix" $) $version)
+        "To raise the cluster version, remove the emulated version in an upgrade that adds no flag."
+      )) }}
+    {{- end }}
+  {{- end }}
 {{- end }}
 {{- end }}
 

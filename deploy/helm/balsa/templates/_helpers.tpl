@@ -157,6 +157,32 @@ kubectl -n {{ .Release.Namespace }} delete pod -l {{ $selector }}
 {{- if ne $old (include "balsa.pod" . | sha256sum) }}true{{ end }}
 {{- end }}
 
+{{/* The emulated version that extraArgs or extraEnv names. */}}
+{{- define "balsa.extraEmulatedVersion" -}}
+{{- $version := "" }}
+{{- range .Values.extraEnv }}
+  {{- if eq .name "ETCD_EMULATED_VERSION" }}{{ $version = .value | default "a variable" }}{{ end }}
+{{- end }}
+{{- range .Values.extraArgs }}
+  {{- if hasPrefix "--emulated-version=" . }}{{ $version = trimPrefix "--emulated-version=" . }}{{ end }}
+{{- end }}
+{{- $version }}
+{{- end }}
+
+{{/* The release of etcd 3.5 or 3.6 that the live pods emulate by their flags, if the new pods would emulate none. */}}
+{{- define "balsa.droppedEmulatedVersion" -}}
+{{- if not (or .Values.emulatedVersion (include "balsa.extraEmulatedVersion" .)) }}
+  {{- $args := include "balsa.liveArgs" . | fromJsonArray | join " " }}
+  {{- regexFind "--emulated-version=3[.][56][^ ]*" $args | trimPrefix "--emulated-version=" }}
+{{- end }}
+{{- end }}
+
+{{/* The flags of etcd in the live StatefulSet, as JSON. */}}
+{{- define "balsa.liveArgs" -}}
+{{- $containers := include "balsa.liveStatefulSet" . | fromJson | dig "spec" "template" "spec" "containers" list }}
+{{- first $containers | default dict | dig "args" list | toJson }}
+{{- end }}
+
 {{- define "balsa.liveStatefulSet" -}}
 {{ include "balsa.live" (list . "apps/v1" "StatefulSet" (include "balsa.fullname" .)) }}
 {{- end }}

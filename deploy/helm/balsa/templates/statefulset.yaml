@@ -1,6 +1,7 @@
 {{- include "balsa.checkValues" . }}
 {{- include "balsa.checkImmutableFields" . }}
 {{- include "balsa.checkPeerUrls" . }}
+{{- include "balsa.checkEmulation" . }}
 {{- include "balsa.checkQuorum" . }}
 {{- include "balsa.checkShrink" . -}}
 apiVersion: apps/v1
