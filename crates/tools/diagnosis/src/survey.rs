@@ -17,7 +17,7 @@ use crate::collect::{MemberReport, Report};
 use crate::metrics::{Metrics, START_TIME};
 
 /// Limit of each request to a member that does not serve. Go etcd leaves those to its client port unanswered.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Start of each reason in `/health` of a Balsa member that does not serve yet.
 const WAIT_PREFIX: &str = "this member ";
 
@@ -158,15 +158,7 @@ pub(crate) async fn run(client: &Client, report: &Report, metrics_urls: &[String
     views.extend(join_all(asked).await.into_iter().flatten());
 
     let has_view = |endpoint: &&String| views.iter().any(|view| view.addresses.contains(endpoint));
-    let members = missing.iter().map(|member| Silent {
-        endpoint: member.endpoint.clone(),
-        peer_urls: member.member.peer_ur_ls.clone(),
-    });
-    let endpoints = unused
-        .into_iter()
-        .filter(|endpoint| !has_view(endpoint))
-        .map(|endpoint| Silent { endpoint: endpoint.clone(), peer_urls: Vec::new() });
-    let silent = Vec::from_iter(members.chain(endpoints));
+    let silent = silent(&missing, unused.into_iter().filter(|endpoint| !has_view(endpoint)).collect());
 
     let client = client.clone().with_timeout(Some(PROBE_TIMEOUT));
     let (peer_views, waits) = tokio::join!(
@@ -185,6 +177,26 @@ pub(crate) async fn run(client: &Client, report: &Report, metrics_urls: &[String
         survey.add(view);
     }
     survey
+}
+
+/// Returns the `missing` members, and the `endpoints` that belong to none of them.
+fn silent(missing: &[&MemberReport], endpoints: Vec<&String>) -> Vec<Silent> {
+    let mut all = Vec::from_iter(missing.iter().map(|member| Silent {
+        endpoint: member.endpoint.clone(),
+        peer_urls: member.member.peer_ur_ls.clone(),
+    }));
+    for endpoint in endpoints {
+        // A member that has never started has published no endpoint.
+        let peer_url = ports::peer_url(endpoint).unwrap_or_default();
+        let is_owner = |silent: &&mut Silent| {
+            silent.endpoint.is_empty() && silent.peer_urls.iter().any(|url| ports::is_same(url, &peer_url))
+        };
+        match all.iter_mut().find(is_owner) {
+            Some(owner) => owner.endpoint.clone_from(endpoint),
+            None => all.push(Silent { endpoint: endpoint.clone(), peer_urls: Vec::new() }),
+        }
+    }
+    all
 }
 
 /// Returns the members that `views` list, and that have not been asked yet.

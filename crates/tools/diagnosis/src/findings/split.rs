@@ -75,9 +75,9 @@ fn remedy(report: &Report, clusters: &[Cluster<'_>]) -> String {
         );
     }
     steps.push(format!(
-        "To keep the cluster of {}, stop the others, move their data directories away, and run the following commands with \
-         --endpoints of the kept cluster only.",
-        kept.names()
+        "To keep the cluster of {}, stop the members of the others, move their data directories away, and take them out of \
+         --endpoints.",
+        name(&kept.0[0])
     ));
     if has_members_file(report) {
         steps.push(
@@ -179,7 +179,7 @@ impl<'a> Cluster<'a> {
     }
 
     fn names(self) -> String {
-        Vec::from_iter(self.0.iter().map(name)).join(" and ")
+        Vec::from_iter(self.0.iter().map(name)).join(", ")
     }
 
     fn describe(self) -> String {
