@@ -166,7 +166,9 @@ impl Tracker {
     pub fn warn_once(&self, failed: &FailedAttempt<'_>) {
         let Some(peer) = failed.peer else { return };
         let Some(reason) = failed.error.strip_prefix("rpc error: code = Unavailable desc = ") else { return };
-        let warning = printable(&format!("Warning: {peer} cannot serve the request: {reason}"));
+        let warning = printable(&format!(
+            "Warning: {peer} cannot serve the request: {reason}; if this lasts, run 'etcdctl diagnostic'"
+        ));
         if self.state().warnings.insert(warning.clone()) {
             eprintln!("{warning}");
         }

@@ -45,7 +45,7 @@ pub const FAILURES: &Hints = &[
         "trying to send message larger than max",
         "split the data, or raise --max-request-bytes of etcdctl and of all members",
     ),
-    ("key is not provided", "the key is empty; for all keys, add --prefix"),
+    ("key is not provided", "the key is empty; check the argument, which may be an unset variable"),
     ("etcdserver: no leader", DIAGNOSTIC),
     ("etcdserver: request timed out", DIAGNOSTIC),
     ("etcdserver: unhealthy cluster", DIAGNOSTIC),

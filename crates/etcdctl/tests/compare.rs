@@ -88,7 +88,7 @@ impl Server {
             .env("T", timeout)
             .env("ETCDCTL_ENDPOINTS", CLIENT);
         let output = process::output(&mut command, "").expect("sh runs");
-        let stderr = without_advice(&without_suggested_ls(&text(&output.stderr)));
+        let stderr = without_advice(&without_new_suggestions(&text(&output.stderr)));
         let before_usage = stderr.split("Usage:").next().unwrap_or_default();
         // Some commands redirect stderr to stdout.
         let stdout = text(&output.stdout);
@@ -107,9 +107,9 @@ fn without_advice(output: &str) -> String {
     output.split_inclusive('\n').filter(|line| !is_advice(line)).collect()
 }
 
-/// Go's etcdctl lacks `ls`, which is similar to every short unknown command.
-fn without_suggested_ls(stderr: &str) -> String {
-    stderr.replace("\n\\tls\n", "\n").replace("\nDid you mean this?\n\n", "")
+/// Go's etcdctl lacks `export`, and `ls`, which is similar to every short unknown command.
+fn without_new_suggestions(stderr: &str) -> String {
+    stderr.replace("\n\\tls\n", "\n").replace("\n\\texport\n", "\n").replace("\nDid you mean this?\n\n", "")
 }
 
 /// Makes output printable: escapes control characters and invalid UTF-8.

@@ -19,10 +19,11 @@ use offline::{Command, file, log, print};
 use terminal::progress;
 
 const USE_ETCDCTL: &str = "etcdutl works on files, and never on a running cluster; for that, use etcdctl";
+const OMIT_FLAG: &str = "etcdutl works on files, and changes no running cluster; omit the flag";
 /// For errors in the command line.
 const USAGE_HINTS: &Hints = &[
-    ("unknown flag: --endpoints", USE_ETCDCTL),
-    ("unknown flag: --cacert", USE_ETCDCTL),
+    ("unknown flag: --endpoints", OMIT_FLAG),
+    ("unknown flag: --cacert", OMIT_FLAG),
     ("unknown command \"get\"", USE_ETCDCTL),
     ("unknown command \"put\"", USE_ETCDCTL),
     ("unknown command \"member\"", USE_ETCDCTL),

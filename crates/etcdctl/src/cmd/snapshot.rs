@@ -63,7 +63,7 @@ fn restore_files(call: Call) -> Result<(), Failure> {
     if has_endpoints {
         eprintln!(
             "Hint: this command ignores the endpoints, and has changed no cluster. It has only created a data \
-             directory. To use that, stop the old member, and start etcd with it as --data-dir."
+             directory. To restore a cluster, stop all members, and start each from its own restored directory."
         );
     }
     Ok(())

@@ -15,7 +15,8 @@ pub const FAILURES: &Hints = &[
     ),
     (
         "snapshot missing hash",
-        "for the database of a data directory, add --skip-hash-check; a saved snapshot is incomplete, so copy it again",
+        "for the database of a data directory, add --skip-hash-check; if the file is a saved snapshot, it is \
+         incomplete, so copy it again",
     ),
     (
         "couldn't find local name",
