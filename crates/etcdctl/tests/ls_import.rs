@@ -308,12 +308,19 @@ fn import_does_not_fill_the_database() {
 
 #[test]
 #[ignore = "slow: waits for free space"]
-fn import_stops_before_half_empty_pages_fill_the_database() {
+fn import_stops_before_partly_empty_pages_fill_the_database() {
     let sh = Shell::start(&balsa(Path::new(ETCDCTL)), "--quota-backend-bytes=4000000");
-    sh.write_dump("f", (0..1500).map(|n| format!("k{n:04}")), &"v".repeat(2100));
+    sh.write_dump("f", (0..860).map(|n| format!("k{n:04}")), &"v".repeat(4100));
     sh.check("etcdctl import f --dry-run", 0, &["may need more space"]);
-    sh.check("etcdctl import f", 1, &["writing stopped after", "of 1500 keys"]);
+    sh.check("etcdctl import f", 1, &["writing stopped after", "of 860 keys"]);
     assert_eq!(sh.run("etcdctl put other v; etcdctl alarm list"), "OK\n");
+}
+
+#[test]
+fn import_of_large_values_can_use_most_of_the_quota() {
+    let sh = Shell::start(&balsa(Path::new(ETCDCTL)), "--quota-backend-bytes=3000000");
+    sh.write_dump("f", (0..10).map(|n| format!("k{n}")), &"v".repeat(250_000));
+    sh.check("etcdctl import f", 0, &["Imported 10 keys"]);
 }
 
 #[test]

@@ -21,7 +21,7 @@ const PUT_COST_BYTES: i64 = 256;
 const PAGE_BYTES: i64 = 4096;
 /// Stays free for branch pages, and for the writes of other clients.
 const RESERVE_BYTES: i64 = 32 << 10;
-/// A commit copies the last leaf, which can have this many other records, however large they are.
+/// A commit of Go etcd copies the last leaf, which can have this many other records, however large they are.
 const COPIED_RECORDS: i64 = 3;
 /// Free pages may be scattered, so only a part of them counts.
 const FREE_PAGES_DIVISOR: i64 = 4;
@@ -85,11 +85,13 @@ impl Room {
             return true;
         };
         let new_bytes: i64 = puts().map(page_bytes).sum();
-        let growth = new_bytes + (COPIED_RECORDS * largest).min(self.admitted_bytes);
+        let copied_bytes = (COPIED_RECORDS * largest).min(self.admitted_bytes);
 
-        if growth <= allowed {
-            self.allowance = Some(allowed - growth);
+        if new_bytes + copied_bytes <= allowed {
+            self.allowance = Some(allowed - new_bytes - copied_bytes);
         } else if let Some(status) = self.committed_status(plan, client).await {
+            // Such copies leave free pages behind, and at most double. A member without free pages makes none.
+            let growth = new_bytes + copied_bytes.min(2 * free_bytes(&status));
             let cost: i64 = puts().map(|step| record_bytes(step) - RECORD_BYTES + PUT_COST_BYTES).sum();
             if !has_room(&status, cost, growth) {
                 self.allowance = Some(0);
@@ -124,6 +126,10 @@ fn spare_bytes(status: &StatusResponse) -> i64 {
     status.db_size_quota - status.db_size - RESERVE_BYTES
 }
 
+fn free_bytes(status: &StatusResponse) -> i64 {
+    status.db_size - status.db_size_in_use
+}
+
 /// Leaves half of the space to other clients, whose writes only the next check sees.
 fn allowance(spare_bytes: i64) -> i64 {
     spare_bytes.max(0) / 2
@@ -132,7 +138,7 @@ fn allowance(spare_bytes: i64) -> i64 {
 /// Members add the `cost` of a request to the size of the file, even if free pages will take the records.
 fn has_room(status: &StatusResponse, cost: i64, growth: i64) -> bool {
     let spare = spare_bytes(status);
-    let free = (status.db_size - status.db_size_in_use) / FREE_PAGES_DIVISOR;
+    let free = free_bytes(status) / FREE_PAGES_DIVISOR;
     cost <= spare && growth <= spare.max(free)
 }
 

@@ -173,7 +173,7 @@ mod tests {
     #[test]
     fn mistakes_in_an_edited_export_are_refused_with_their_line() {
         for (right, wrong, line, cause) in [
-            ("1,", "2,", 1, "reads only"),
+            ("1,", "2,", 1, "the number 1"),
             ("keys", "Keys", 1, "unknown field"),
             (r#"secret"},"#, r#"secret"}"#, 2, "comma"),
             (r#"secret"},"#, r#"secret","#, 3, "not JSON"),

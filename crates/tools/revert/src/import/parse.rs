@@ -118,7 +118,7 @@ impl Parser<'_> {
         match name.as_str() {
             "format" if value != 1 => {
                 return Err(format!(
-                    "line {line}: this etcdctl reads only \"format\": 1; use the release that wrote the file"
+                    "line {line}: \"format\" must be the number 1; correct it, or use the release that wrote the file"
                 ));
             }
             "count" => self.has_count |= is_nonzero(&value),
@@ -260,7 +260,8 @@ impl<'de> Visitor<'de> for Fields<'_, '_> {
 fn describe_other(Position { line, .. }: Position, is_first: bool) -> String {
     if is_first {
         format!(
-            "line {line}: this is not JSON that begins with {{; {ADVICE}. For a snapshot, use `etcdctl revert --snapshot`"
+            "line {line}: this is not JSON that begins with {{; remove what precedes the document, or {ADVICE}. \
+             For a snapshot, use `etcdctl revert --snapshot`"
         )
     } else {
         format!(
