@@ -38,7 +38,10 @@ export function ValueEditor({
   const host = useRef<HTMLDivElement>(null);
   const view = useRef<EditorView>(null);
   const [warning, setWarning] = useState("");
+  /** Why the current text was not formatted. */
+  const [refusal, setRefusal] = useState("");
   const { text } = draft;
+  const notice = refusal || warning;
 
   useLayoutEffect(() => {
     if (!host.current) return;
@@ -53,6 +56,7 @@ export function ValueEditor({
     if (hasFocus) view.current?.focus();
   }, [hasFocus]);
   useLayoutEffect(() => {
+    setRefusal("");
     const timer = setTimeout(() => {
       const mistake = text ? findMistake(text, syntax) : undefined;
       if (view.current) markMistake(view.current, mistake);
@@ -63,10 +67,10 @@ export function ValueEditor({
 
   const formatText = (): void => {
     const mistake = describeMistake(text, syntax);
-    if (mistake) return setWarning(`${mistake} Correct it before you format the value.`);
+    if (mistake) return setRefusal(`${mistake} Correct it before you format the value.`);
     const formatted = format(text, syntax);
     if (formatted === null) {
-      return setWarning("This value cannot be formatted safely, so it was left as it is. Indent it by hand.");
+      return setRefusal("This value cannot be formatted safely, so it was left as it is. Indent it by hand.");
     }
     if (view.current && formatted !== text) replaceText(view.current, formatted);
     view.current?.focus();
@@ -115,7 +119,7 @@ export function ValueEditor({
         )}
       </div>
       <div ref={host} class="host" />
-      <div role="status">{warning && <p class="notice warning">{warning}</p>}</div>
+      <div role="status">{notice && <p class="notice warning">{notice}</p>}</div>
     </div>
   );
 }
