@@ -163,11 +163,16 @@ impl Plan {
             let action = draw(mix);
             Step { member: mix.rng.usize(..3), caller: mix.caller(&action), action }
         };
-        // Without a wide permission, most requests of users would be denied.
-        let mut steps = Vec::from_iter(ROLES.map(|role| {
-            let action = Action::Permit { role, keys: Keys::Between(1, mix.rng.u8(5..=9)), access: 2 };
-            Step { member: 0, caller: Caller::Fresh(ROOT), action }
-        }));
+        let mut steps = Vec::new();
+        for role in ROLES {
+            // Without a wide permission, most requests of users would be denied. Ranges with one start are ties in the
+            // interval tree that checks permissions.
+            let start = mix.rng.u8(2..=4);
+            for (start, ends) in [(1, 5..=7), (start, 8..=9), (start, 5..=7)] {
+                let action = Action::Permit { role, keys: Keys::Between(start, mix.rng.u8(ends)), access: 2 };
+                steps.push(Step { member: 0, caller: Caller::Fresh(ROOT), action });
+            }
+        }
         steps.resize_with(STEPS, || step(&mut mix));
         Plan {
             has_two_others: mix.rng.bool(),
