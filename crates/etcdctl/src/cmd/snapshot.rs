@@ -75,7 +75,7 @@ async fn save(mut call: Call) -> Result<(), Failure> {
     }
     if call.args[0] == STDOUT && io::stdout().is_terminal() {
         return Err(Failure::args(
-            "standard output is a terminal; add '> FILE', and run 'kubectl exec' without -t",
+            "standard output is a terminal; name a file, and reach a pod with 'kubectl port-forward'",
         ));
     }
     let session = call.session().await.map_err(|failure| match failure.code {
