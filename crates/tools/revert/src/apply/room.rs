@@ -90,10 +90,11 @@ impl Room {
         if new_bytes + copied_bytes <= allowed {
             self.allowance = Some(allowed - new_bytes - copied_bytes);
         } else if let Some(status) = self.committed_status(plan, client).await {
-            // Such copies leave free pages behind, and at most double. A member without free pages makes none.
-            let growth = new_bytes + copied_bytes.min(2 * free_bytes(&status));
+            let growth = new_bytes + copied_bytes;
             let cost: i64 = puts().map(|step| record_bytes(step) - RECORD_BYTES + PUT_COST_BYTES).sum();
-            if !has_room(&status, cost, growth) {
+            let fits = has_room(&status, cost, growth)
+                || has_room(&status, cost, new_bytes) && is_balsa(client).await;
+            if !fits {
                 self.allowance = Some(0);
                 return false;
             }
@@ -119,6 +120,12 @@ impl Room {
 /// Not each user may ask, and etcd 3.5 does not tell its quota.
 async fn status(client: &Client) -> Option<StatusResponse> {
     client.status(StatusRequest::default()).await.ok()
+}
+
+/// Go etcd lacks the detailed health page.
+async fn is_balsa(client: &Client) -> bool {
+    let page = client.http_get("/health?detailed=true&serializable=true").await;
+    page.is_ok_and(|page| page.body().contains("\"syncs\""))
 }
 
 /// Returns by how much the file may grow.
