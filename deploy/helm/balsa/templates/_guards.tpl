@@ -7,7 +7,7 @@
 
 {{- if and .Values.emulatedVersion (include "balsa.extraEmulatedVersion" .) }}
   {{- fail (cat
-    "The emulated version is set twice. Keep emulatedVersion, and remove --emulated-version from extraArgs and"
+    "The emulated version is set twice. Set emulatedVersion, and in the same upgrade remove --emulated-version from extraArgs and"
     "ETCD_EMULATED_VERSION from extraEnv."
   ) }}
 {{- end }}
@@ -58,7 +58,7 @@
     {{- if not (has . $liveArgs) }}
       {{- fail (join "\n" (list
         (printf "This upgrade adds a flag and drops --emulated-version, so Go etcd %s could no longer read the data." $version)
-        (printf "To keep that rollback, add --set %semulatedVersion=%s." (include "balsa.valuePrefix" $) $version)
+        (printf "To keep that rollback, also set %semulatedVersion=%s in this upgrade." (include "balsa.valuePrefix" $) $version)
         "To raise the cluster version, remove the emulated version in an upgrade that adds no flag."
       )) }}
     {{- end }}
