@@ -157,6 +157,12 @@ pub(crate) async fn run(client: &Client, report: &Report, metrics_urls: &[String
     let asked = unused.iter().copied().chain(taken).map(|endpoint| ask_client_port(client, endpoint));
     views.extend(join_all(asked).await.into_iter().flatten());
 
+    // A member that has restarted during this command is not a second process.
+    let began_s = report.time.duration_since(std::time::UNIX_EPOCH).unwrap_or_default().as_secs_f64();
+    for view in &mut views {
+        view.start_s = view.start_s.filter(|start_s| *start_s < began_s);
+    }
+
     let has_view = |endpoint: &&String| views.iter().any(|view| view.addresses.contains(endpoint));
     let silent = silent(&missing, unused.into_iter().filter(|endpoint| !has_view(endpoint)).collect());
 
