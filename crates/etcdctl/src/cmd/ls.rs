@@ -199,7 +199,8 @@ pub fn explain(error: Error) -> Failure {
     let advice = if error.is_denied() {
         "give a prefix that the user may read; `etcdctl user get NAME --detail` lists them"
     } else if error.is_compacted() {
-        "run the command again, without --rev or with a later one"
+        "run the command again, with a later --rev if you gave one. If compactions keep interrupting it, choose a longer \
+         prefix, or keep more history"
     } else if error.is_future_revision() {
         "give an earlier --rev"
     } else {
