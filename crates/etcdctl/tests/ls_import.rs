@@ -99,7 +99,7 @@ fn check_levels(sh: &Shell) {
     ]);
     assert_eq!(sh.json("etcdctl ls /"), json!({"revision": 2, "entries": entries}));
     sh.check("etcdctl ls -w fields", 4, &["simple or json"]);
-    sh.check("etcdctl compact 2; etcdctl ls --rev=1", 1, &["compacted", "without --rev"]);
+    sh.check("etcdctl compact 2; etcdctl ls --rev=1", 1, &["compacted", "a later --rev"]);
 }
 
 fn check_large_folder(sh: &Shell) {
