@@ -48,6 +48,10 @@ struct Progress {
 pub async fn open(source: &Source, past: &Past, request: Request) -> Result<Export> {
     let prefix = &request.prefix.0;
     let mut revision = request.moment.revision;
+    if revision > 0 {
+        // A backup has no permissions, so the cluster decides who may read the whole folder.
+        source.state().count(range::prefix(prefix)).await?;
+    }
     let state = match source {
         // The reads are linearizable, because the member that serves a later page may lag behind.
         Source::Cluster(cluster) if revision <= 0 => State::of_cluster(&cluster.client),
