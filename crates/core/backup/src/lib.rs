@@ -4,8 +4,8 @@
 //! entries, and *bases*, which are copies of the database. [`Shipper`] writes them. [`Catalog`] finds what can be
 //! restored, and the crate `pitr` restores it.
 //!
-//! This crate has no threads, clocks or sockets. It reaches the world through [`Objects`], [`Source`] and
-//! [`disk::Disk`], which the simulator replaces.
+//! This crate has no threads, clocks or sockets. It reaches the world through [`Objects`] and [`Source`], which the
+//! simulator replaces.
 #![allow(missing_docs, reason = "internal crate")]
 
 mod archive;
