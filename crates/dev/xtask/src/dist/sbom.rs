@@ -162,7 +162,32 @@ mod tests {
     fn only_bundled_npm_packages_are_listed() {
         let components = npm_components(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..")).unwrap();
         let names: Vec<&Value> = components.iter().map(|component| &component["name"]).collect();
-        assert_eq!(names, ["d3-hierarchy", "diff", "preact", "uplot"]);
+        let bundled = [
+            "@codemirror/autocomplete",
+            "@codemirror/commands",
+            "@codemirror/lang-json",
+            "@codemirror/lang-yaml",
+            "@codemirror/language",
+            "@codemirror/lint",
+            "@codemirror/state",
+            "@codemirror/streamparser",
+            "@codemirror/view",
+            "@lezer/common",
+            "@lezer/highlight",
+            "@lezer/json",
+            "@lezer/lr",
+            "@lezer/yaml",
+            "@marijn/find-cluster-break",
+            "crelt",
+            "d3-hierarchy",
+            "diff",
+            "preact",
+            "style-mod",
+            "uplot",
+            "w3c-keyname",
+            "yaml",
+        ];
+        assert_eq!(names, bundled);
     }
 
     #[test]
