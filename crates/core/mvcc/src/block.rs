@@ -209,7 +209,7 @@ impl Block {
             return Err(if *key < self.prefix[..] { 0 } else { self.len() });
         };
         let head = head(suffix, 0);
-        let from = self.heads.partition_point(|other| *other < head);
+        let from = partition_point(&self.heads, |other| *other < head);
         // Fast path: the key exists and no other key has the same head.
         if self.heads.get(from) == Some(&head) && self.suffixes.get(from) == suffix {
             return Ok(from);
@@ -309,6 +309,14 @@ pub(crate) fn head(key: &[u8], at: usize) -> u64 {
         padded
     });
     u64::from_be_bytes(first)
+}
+
+/// Like [`slice::partition_point`], for short lists that are seldom in the cache. It reads every eighth item, and then
+/// those between two of them. Unlike the steps of a binary search, these reads do not wait for each other.
+pub(crate) fn partition_point<T>(items: &[T], is_below: impl Fn(&T) -> bool) -> usize {
+    const STRIDE: usize = 8;
+    let skipped = STRIDE * items.chunks_exact(STRIDE).filter(|part| is_below(&part[STRIDE - 1])).count();
+    skipped + items[skipped..].iter().take(STRIDE - 1).filter(|item| is_below(item)).count()
 }
 
 /// Returns the length of the common prefix of two keys. All keys between them have it, too.

@@ -1,14 +1,15 @@
 //! The upper levels of the key index: all blocks in key order, numbered from 0.
 //!
-//! They are kept in groups, so that a new block moves only the slots of its group, however many keys there are.
+//! They are kept in groups, so that a new block moves only the slots of its group, however many keys there are. Groups
+//! are small, so that their keys have a long common prefix, and the heads after it differ.
 
 use std::ops::{Index, IndexMut};
 
-use crate::block::{Block, head, shared_len};
+use crate::block::{Block, head, partition_point, shared_len};
 use crate::history::History;
 
 /// Maximum number of slots in a group. Small in unit tests, so that they cover many groups.
-const GROUP_MAX: usize = if cfg!(test) { 4 } else { 2048 };
+const GROUP_MAX: usize = if cfg!(test) { 4 } else { 128 };
 
 /// A non-empty block, with the data that searching and counting need.
 #[derive(Debug)]
@@ -54,39 +55,47 @@ impl Slot {
 struct Group {
     /// Number of the first slot.
     first: usize,
-    /// Common prefix of the first keys of all blocks.
-    shared: Vec<u8>,
+    /// First key of the first block.
+    first_key: Vec<u8>,
+    /// Length of the common prefix of the first keys of all blocks.
+    shared_len: usize,
     slots: Vec<Slot>,
 }
 
 impl Group {
     fn new(first: usize, slots: Vec<Slot>) -> Group {
-        let mut group = Group { first, shared: Vec::new(), slots };
+        let mut group = Group { first, first_key: Vec::new(), shared_len: 0, slots };
         group.set_all_heads();
         group
     }
 
+    fn shared(&self) -> &[u8] {
+        &self.first_key[..self.shared_len]
+    }
+
     fn set_all_heads(&mut self) {
-        self.shared = self.slots[0].block.first_key();
-        self.shared.truncate(shared_len(&self.shared, &self.slots[self.slots.len() - 1].block.first_key()));
+        self.first_key = self.slots[0].block.first_key();
+        self.shared_len = shared_len(&self.first_key, &self.slots[self.slots.len() - 1].block.first_key());
         for slot in &mut self.slots {
-            slot.head = long_head(&slot.block.first_key()[self.shared.len()..]);
+            slot.head = long_head(&slot.block.first_key()[self.shared_len..]);
         }
     }
 
     fn set_head(&mut self, at: usize) {
-        match self.slots[at].block.first_key().strip_prefix(&self.shared[..]) {
-            Some(rest) => self.slots[at].head = long_head(rest),
-            None => self.set_all_heads(),
+        let key = self.slots[at].block.first_key();
+        let Some(rest) = key.strip_prefix(self.shared()) else { return self.set_all_heads() };
+        self.slots[at].head = long_head(rest);
+        if at == 0 {
+            self.first_key = key;
         }
     }
 
     fn find(&self, key: &[u8]) -> usize {
-        let Some(rest) = key.strip_prefix(&self.shared[..]) else {
-            return if *key < self.shared[..] { 0 } else { self.slots.len() - 1 };
+        let Some(rest) = key.strip_prefix(self.shared()) else {
+            return if key < self.shared() { 0 } else { self.slots.len() - 1 };
         };
         let head = long_head(rest);
-        let from = self.slots.partition_point(|slot| slot.head < head);
+        let from = partition_point(&self.slots, |slot| slot.head < head);
         let same_head = |slot: &Slot| slot.head == head;
         if !self.slots.get(from).is_some_and(same_head) {
             return from.saturating_sub(1);
@@ -138,8 +147,7 @@ impl Slots {
 
     /// Returns the last block whose first key is less than or equal to `key`, or else the first block, with its number.
     pub fn find(&self, key: &[u8]) -> Option<(usize, &Slot)> {
-        let group =
-            self.groups.get(1..)?.partition_point(|group| group.slots[0].block.begins_at_or_before(key));
+        let group = self.groups.get(1..)?.partition_point(|group| group.first_key[..] <= *key);
         let group = &self.groups[group];
         let at = group.find(key);
         Some((group.first + at, &group.slots[at]))
@@ -170,12 +178,18 @@ impl Slots {
     pub fn remove(&mut self, number: usize) -> Slot {
         let (nth, at) = self.locate(number);
         self.groups[nth + 1..].iter_mut().for_each(|group| group.first -= 1);
-        let slots = &mut self.groups[nth].slots;
-        let slot = slots.remove(at);
-        if slots.is_empty() {
+        let group = &mut self.groups[nth];
+        let slot = group.slots.remove(at);
+        if group.slots.is_empty() {
             self.groups.remove(nth);
-        } else if slots.len() < slots.capacity() / 4 {
-            slots.shrink_to_fit();
+            return slot;
+        }
+
+        if at == 0 {
+            group.set_head(0);
+        }
+        if group.slots.len() < group.slots.capacity() / 4 {
+            group.slots.shrink_to_fit();
         }
         slot
     }
@@ -185,11 +199,12 @@ impl Slots {
         let mut first = 0;
         for group in &self.groups {
             assert!(group.first == first && (1..GROUP_MAX).contains(&group.slots.len()));
+            assert_eq!(group.first_key, group.slots[0].block.first_key());
             first += group.slots.len();
             for slot in &group.slots {
                 assert_eq!(
                     Some(slot.head),
-                    slot.block.first_key().strip_prefix(&group.shared[..]).map(long_head)
+                    slot.block.first_key().strip_prefix(group.shared()).map(long_head)
                 );
             }
         }
