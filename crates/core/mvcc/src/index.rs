@@ -75,6 +75,9 @@ pub(crate) struct Index {
 /// A block and a position in it. The position after the last key of a block is equivalent to the start of the next one.
 type Position = (usize, usize);
 
+/// The position of a key, or as an error the position to insert it at. Valid until the index changes.
+pub(crate) type Found = Result<Position, Position>;
+
 impl Index {
     /// Creates an index from blocks in key order.
     pub fn new(blocks: impl IntoIterator<Item = Block>) -> Index {
@@ -98,7 +101,12 @@ impl Index {
 
     /// Returns the key at revision `at`, or `None` if it did not exist.
     pub fn get(&self, key: &[u8], at: i64) -> Option<KeyMeta> {
-        let (number, pos) = self.find(key).ok()?;
+        self.get_found(self.find(key), at)
+    }
+
+    /// Like [`Index::get`], with the result of [`Index::find`].
+    pub fn get_found(&self, found: Found, at: i64) -> Option<KeyMeta> {
+        let (number, pos) = found.ok()?;
         self.slots.get(number)?.block.histories().get(pos, at)
     }
 
@@ -108,8 +116,8 @@ impl Index {
         self.slots.get(number).is_some_and(|slot| slot.block.histories().contains(pos, revision))
     }
 
-    /// Records a put and returns the new state of the key with its previous lease, or `None` if `revision` is not newer than
-    /// all before. For `record_len` see [`KeyIndex::put`](crate::key_index::KeyIndex::put).
+    /// Finds a key, and calls [`Index::put_found`].
+    #[cfg(test)]
     pub fn put(
         &mut self,
         key: &[u8],
@@ -117,8 +125,21 @@ impl Index {
         lease: i64,
         record_len: impl FnOnce(i64, i64) -> u32,
     ) -> Option<(KeyMeta, i64)> {
-        let (number, pos) = match self.find(key) {
-            Ok(found) => found,
+        self.put_found(self.find(key), key, revision, lease, record_len)
+    }
+
+    /// Records a put and returns the new state of the key with its previous lease, or `None` if `revision` is not newer than
+    /// all before. For `record_len` see [`KeyIndex::put`](crate::key_index::KeyIndex::put).
+    pub fn put_found(
+        &mut self,
+        found: Found,
+        key: &[u8],
+        revision: Revision,
+        lease: i64,
+        record_len: impl FnOnce(i64, i64) -> u32,
+    ) -> Option<(KeyMeta, i64)> {
+        let (number, pos) = match found {
+            Ok(position) => position,
             Err(pos) => {
                 let (create_revision, version) = (revision.main, 1);
                 let record_len = record_len(create_revision, version);
@@ -337,8 +358,9 @@ impl Index {
         self.slots.iter_from(0).map(|slot| slot.len as usize).sum()
     }
 
-    /// Returns the position of `key`, or as an error the position to insert it at.
-    fn find(&self, key: &[u8]) -> Result<Position, Position> {
+    /// Searches for a key. Never inlined, because `cargo xtask bench --update` counts its calls.
+    #[inline(never)]
+    pub fn find(&self, key: &[u8]) -> Found {
         let Some((number, slot)) = self.slots.find(key) else { return Err((0, 0)) };
         slot.block.find(key).map(|pos| (number, pos)).map_err(|pos| (number, pos))
     }

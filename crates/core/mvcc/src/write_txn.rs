@@ -1,5 +1,6 @@
 //! A write transaction. Its changes share a revision and become visible together.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -9,7 +10,7 @@ use prost::Message;
 use proto::mvccpb::KeyValue;
 
 use crate::deletes::Deletes;
-use crate::index::{Index, KeyRange, LONG_KEY};
+use crate::index::{Found, Index, KeyRange, LONG_KEY};
 use crate::key_index::KeyMeta;
 use crate::kv::Shared;
 use crate::lease_ids::LeaseIds;
@@ -77,6 +78,8 @@ pub struct WriteTxn<'a> {
     deletes: Vec<(usize, Arc<Deletes>)>,
     /// Total number of changes.
     changes: usize,
+    /// The key of the last [`WriteTxn::get_indexed`]. A guarded update puts the key that it has compared.
+    compared: Cell<Option<(Bytes, Found)>>,
 }
 
 impl<'a> WriteTxn<'a> {
@@ -88,6 +91,7 @@ impl<'a> WriteTxn<'a> {
             events: Vec::new(),
             deletes: Vec::new(),
             changes: 0,
+            compared: Cell::new(None),
         }
     }
 
@@ -103,13 +107,21 @@ impl<'a> WriteTxn<'a> {
             let generation = KeyValue { create_revision, version, ..KeyValue::default() };
             record::len(bare_len + generation.encoded_len())
         };
+
+        let mut index = self.shared.index.write();
+        let found = match self.compared.take() {
+            Some((compared, found)) if self.changes == 0 && compared == kv.key => found,
+            _ => index.find(&kv.key),
+        };
+        let old = index.get_found(found, i64::MAX);
         if let Some(ledger) = &self.shared.ledger {
-            let old = self.shared.index.read().get(&kv.key, i64::MAX);
             let (created, version) =
                 old.map_or((revision.main, 1), |old| (old.create_revision, old.version.saturating_add(1)));
             ledger.put(&kv.key, old, revision.main, record_len(created, version) as usize);
         }
-        let done = self.shared.index.write().put(&kv.key, revision, lease, record_len);
+        let done = index.put_found(found, &kv.key, revision, lease, record_len);
+        drop(index);
+
         let (KeyMeta { create_revision, version, .. }, previous_lease) =
             done.ok_or_else(|| revision_order_error(revision))?;
         (kv.create_revision, kv.version) = (create_revision, version);
@@ -224,9 +236,11 @@ impl<'a> WriteTxn<'a> {
     }
 
     /// Like [`WriteTxn::get`], but returns only the revisions and the version, for which no record is read.
-    pub fn get_indexed(&self, key: &[u8]) -> Option<KeyValue> {
-        let KeyMeta { modified, create_revision, version, .. } =
-            self.shared.index.read().get(key, self.revision())?;
+    pub fn get_indexed(&self, key: &Bytes) -> Option<KeyValue> {
+        let index = self.shared.index.read();
+        let found = index.find(key);
+        self.compared.set(Some((key.clone(), found)));
+        let KeyMeta { modified, create_revision, version, .. } = index.get_found(found, self.revision())?;
         Some(KeyValue { create_revision, mod_revision: modified.main, version, ..KeyValue::default() })
     }
 
