@@ -4,6 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::{BufMut, Bytes};
 
+use crate::Revision;
 use crate::deletes::Deletes;
 
 /// Kind of an event.
@@ -29,6 +30,8 @@ pub struct Event {
     pub create_revision: i64,
     /// Revision of this change.
     pub mod_revision: i64,
+    /// Where the record for `prev_kv` is stored, if the writer knew that. Otherwise the index has it.
+    pub prev_revision: Option<Revision>,
     /// The encoded `mvccpb.KeyValue` before the change; only set for watchers that request it.
     pub prev_kv: Option<Bytes>,
 }
@@ -161,6 +164,7 @@ mod tests {
                     record: record.encode_to_vec().into(),
                     create_revision: 0,
                     mod_revision: 300,
+                    prev_revision: None,
                     prev_kv: prev_kv.as_ref().map(|kv| kv.encode_to_vec().into()),
                 };
                 let mut out = Vec::new();

@@ -166,7 +166,9 @@ impl View {
     /// # Errors
     /// [`Error::Damaged`] if the record is missing.
     pub(crate) fn fill_prev(&self, event: &mut Event) -> Result<(), Error> {
-        event.prev_kv = self.previous(event).map(|meta| self.record(meta.modified)).transpose()?;
+        let known = event.prev_revision.filter(|_| event.mod_revision > self.shared.compacted());
+        let revision = known.or_else(|| self.previous(event).map(|meta| meta.modified));
+        event.prev_kv = revision.map(|revision| self.record(revision)).transpose()?;
         Ok(())
     }
 

@@ -49,6 +49,7 @@ impl Delete {
             record: self.event,
             create_revision: 0,
             mod_revision,
+            prev_revision: None,
             prev_kv: None,
         }
     }

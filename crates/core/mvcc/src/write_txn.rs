@@ -133,6 +133,8 @@ impl<'a> WriteTxn<'a> {
             record: stored,
             create_revision,
             mod_revision: revision.main,
+            // Watchers get the record from before the transaction, also if that has already put the key.
+            prev_revision: old.map(|old| old.modified).filter(|old| old.main < revision.main),
             prev_kv: None,
         });
         self.changes += 1;
