@@ -12,7 +12,7 @@ use prost::Message;
 use prost::encoding::{decode_key, decode_varint};
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request as Op;
-use proto::lenient::{self, CopyingBuf, InvalidUtf8, Malformed};
+use proto::lenient::{self, InvalidUtf8, Malformed};
 use thiserror::Error;
 
 /// Maximum number of levels in a client's txn, regardless of `--max-txn-ops`. A response with this many levels fits the
@@ -56,12 +56,12 @@ impl From<prost::DecodeError> for DecodeTxnError {
     }
 }
 
-/// Decodes a client's txn of at most [`CLIENT_LEVELS_MAX`] levels. Copies the fields.
+/// Decodes a client's txn of at most [`CLIENT_LEVELS_MAX`] levels. The fields share one copy of `data`.
 ///
 /// # Errors
 /// Returns an error if the txn is malformed or has too many levels.
 pub fn decode_txn(data: &[u8]) -> Result<pb::TxnRequest, DecodeTxnError> {
-    pb::TxnRequest::decode(CopyingBuf(data)).or_else(|_| {
+    pb::TxnRequest::decode(Bytes::copy_from_slice(data)).or_else(|_| {
         decode_levels(lenient::canonicalize::<pb::TxnRequest>(data, InvalidUtf8::Refuse)?, CLIENT_LEVELS_MAX)
     })
 }
@@ -151,7 +151,7 @@ pub(crate) fn levels_exceed(txn: &pb::TxnRequest, max: usize) -> bool {
 }
 
 /// Splits off the value of a length-delimited field.
-pub(crate) fn delimited(rest: &mut Bytes) -> Option<Bytes> {
+fn delimited(rest: &mut Bytes) -> Option<Bytes> {
     let len = usize::try_from(decode_varint(rest).ok()?).ok()?;
     (len <= rest.len()).then(|| rest.split_to(len))
 }

@@ -2,7 +2,7 @@
 
 use bytes::{Buf, Bytes};
 use prost::Message;
-use prost::encoding::{WireType, decode_key, decode_varint};
+use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint};
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request as Op;
 use proto::lenient::{self, InvalidUtf8};
@@ -10,9 +10,8 @@ use proto::membershippb as mpb;
 
 use crate::apply::kv::reads_previous;
 use crate::auth::Identity;
-use crate::nested::{self, delimited};
 use crate::record::parse_hex_id;
-use crate::{Member, Members, Version, check, txn};
+use crate::{Member, Members, Version, check, nested, txn};
 
 /// The decoded data of a normal entry, for [`Store::apply_decoded`](crate::Store::apply_decoded).
 pub struct DecodedEntry(
@@ -92,7 +91,7 @@ impl Request {
     /// Decodes entry data as written by members of this version. Keys and values share the memory of `data`. If this
     /// returns `None`, [`Request::decode_leniently`] may still succeed.
     pub fn decode(data: &Bytes) -> Option<Self> {
-        decode_put(data).or_else(|| {
+        decode_write(data).or_else(|| {
             let request = pb::InternalRaftRequest::decode(data.clone()).ok()?;
             Self::from_internal(request).ok()
         })
@@ -267,28 +266,33 @@ impl Kind {
     }
 }
 
-/// Fast path for a message that contains only a header and one put. Returns `None` for any other message.
-fn decode_put(data: &Bytes) -> Option<Request> {
+/// Fast path for a message that contains only a header and one put or txn. Returns `None` for any other message.
+fn decode_write(data: &Bytes) -> Option<Request> {
     const ID: u32 = 1;
     const PUT: u32 = 4;
+    const TXN: u32 = 6;
     const HEADER: u32 = 100;
     let mut rest = data.clone();
-    let (mut id, mut header, mut put) = (0, None, None);
+    let (mut id, mut header, mut kind) = (0, None::<pb::RequestHeader>, None);
     while rest.has_remaining() {
         match decode_key(&mut rest).ok()? {
             (ID, WireType::Varint) => id = decode_varint(&mut rest).ok()?,
-            (PUT, WireType::LengthDelimited) if put.is_none() => {
-                put = Some(pb::PutRequest::decode(delimited(&mut rest)?).ok()?);
-            }
-            (HEADER, WireType::LengthDelimited) if header.is_none() => {
-                header = Some(pb::RequestHeader::decode(delimited(&mut rest)?).ok()?);
-            }
+            (PUT, wire) if kind.is_none() => kind = Some(Kind::Put(decode_field(wire, &mut rest)?)),
+            (TXN, wire) if kind.is_none() => kind = Some(Kind::Txn(decode_field(wire, &mut rest)?)),
+            (HEADER, wire) if header.is_none() => header = Some(decode_field(wire, &mut rest)?),
             _ => return None,
         }
     }
     let header = header?;
     let id = if id != 0 { id } else { header.id };
-    Some(Request { id, user: header.username, auth_revision: header.auth_revision, kind: Kind::Put(put?) })
+    Some(Request { id, user: header.username, auth_revision: header.auth_revision, kind: kind? })
+}
+
+/// Decodes the message that follows the key of its field.
+fn decode_field<M: Message + Default>(wire: WireType, rest: &mut Bytes) -> Option<M> {
+    let mut message = M::default();
+    prost::encoding::message::merge(wire, &mut message, rest, DecodeContext::default()).ok()?;
+    Some(message)
 }
 
 #[cfg(test)]
@@ -362,6 +366,23 @@ mod tests {
     }
 
     #[test]
+    fn fast_path_decodes_a_txn_unless_the_entry_has_another_request() {
+        let put = pb::PutRequest { key: "k".into(), value: "v".into(), ..Default::default() };
+        let txn = pb::TxnRequest {
+            compare: vec![pb::Compare { key: "k".into(), ..Default::default() }],
+            success: vec![pb::RequestOp { request: Some(Op::RequestPut(put.clone())) }],
+            failure: Vec::new(),
+        };
+        let mut r = pb::InternalRaftRequest { txn: Some(txn.clone()), ..internal(7) };
+        let fast = decode_write(&r.encode_to_vec().into()).unwrap();
+        assert_eq!((fast.id, fast.identity()), (7, Identity { user: "u", revision: 3 }));
+        assert!(matches!(fast.kind, Kind::Txn(decoded) if decoded == txn));
+
+        r.put = Some(put);
+        assert!(decode_write(&r.encode_to_vec().into()).is_none());
+    }
+
+    #[test]
     fn fast_path_decodes_the_same_put() {
         let mut r = internal(7);
         r.id = 9;
@@ -373,13 +394,13 @@ mod tests {
             ignore_value: true,
             ignore_lease: true,
         });
-        let fast = decode_put(&r.encode_to_vec().into()).unwrap();
+        let fast = decode_write(&r.encode_to_vec().into()).unwrap();
         let general = Request::from_internal(r.clone()).unwrap();
         let (Kind::Put(a), Kind::Put(b)) = (&fast.kind, &general.kind) else { panic!("not puts") };
         assert_eq!((fast.id, fast.identity(), a), (general.id, general.identity(), b));
         assert_eq!(fast.id, 9);
         r.txn = Some(pb::TxnRequest::default());
-        assert!(decode_put(&r.encode_to_vec().into()).is_none());
+        assert!(decode_write(&r.encode_to_vec().into()).is_none());
     }
 
     #[test]
