@@ -3,6 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use bytes::{BufMut, Bytes};
+use smallvec::SmallVec;
 
 use crate::Revision;
 use crate::deletes::Deletes;
@@ -36,12 +37,15 @@ pub struct Event {
     pub prev_kv: Option<Bytes>,
 }
 
+/// The events of a revision. Most revisions have one, which then takes no allocation.
+pub(crate) type Events = SmallVec<[Event; 1]>;
+
 /// All changes of one revision, in order. Never empty.
 #[derive(Clone, Debug)]
 pub struct EventBatch {
     /// Revision of the changes.
     pub revision: i64,
-    events: Vec<Event>,
+    events: Events,
     deletes: Vec<(usize, Arc<Deletes>)>,
     /// All events including `deletes`; created on first use.
     all: OnceLock<Vec<Event>>,
@@ -49,13 +53,13 @@ pub struct EventBatch {
 
 impl EventBatch {
     /// Creates a batch from `events` and lists of deletes, each with the position in `events` that it precedes.
-    pub(crate) fn new(revision: i64, events: Vec<Event>, deletes: Vec<(usize, Arc<Deletes>)>) -> EventBatch {
+    pub(crate) fn new(revision: i64, events: Events, deletes: Vec<(usize, Arc<Deletes>)>) -> EventBatch {
         EventBatch { revision, events, deletes, all: OnceLock::new() }
     }
 
     /// Creates a batch from the events of a revision.
     pub fn from_events(revision: i64, events: Vec<Event>) -> EventBatch {
-        EventBatch::new(revision, events, Vec::new())
+        EventBatch::new(revision, events.into(), Vec::new())
     }
 
     /// Returns all changes. The events of a large delete are created on the first call.

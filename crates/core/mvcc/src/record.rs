@@ -26,6 +26,15 @@ pub(crate) fn encode_put(kv: &KeyValue) -> Bytes {
     kv.encode_to_vec().into()
 }
 
+/// Returns the key and the value of a put in bucket `key`. They share one allocation.
+pub(crate) fn encode_stored(kv: &KeyValue, revision: Revision) -> (Bytes, Bytes) {
+    let mut all = Vec::with_capacity(REVISION_LEN + kv.encoded_len());
+    all.extend_from_slice(&revision.to_bytes());
+    kv.encode_raw(&mut all);
+    let mut all = Bytes::from(all);
+    (all.split_to(REVISION_LEN), all)
+}
+
 /// Approximate size of a delete's record without the key: bucket key, field tag and length.
 pub(crate) const TOMBSTONE_OVERHEAD: usize = REVISION_LEN + 3;
 

@@ -10,6 +10,7 @@ use prost::Message;
 use proto::mvccpb::KeyValue;
 
 use crate::deletes::Deletes;
+use crate::event::Events;
 use crate::index::{Found, Index, KeyRange, LONG_KEY};
 use crate::key_index::KeyMeta;
 use crate::kv::Shared;
@@ -73,7 +74,7 @@ pub struct WriteTxn<'a> {
     shared: &'a Arc<Shared>,
     backend: &'a mut Backend,
     begin: i64,
-    events: Vec<Event>,
+    events: Events,
     /// Long lists of deletes, each with the position in `events` that it precedes.
     deletes: Vec<(usize, Arc<Deletes>)>,
     /// Total number of changes.
@@ -88,7 +89,7 @@ impl<'a> WriteTxn<'a> {
             begin: shared.current(),
             shared,
             backend,
-            events: Vec::new(),
+            events: Events::new(),
             deletes: Vec::new(),
             changes: 0,
             compared: Cell::new(None),
@@ -125,8 +126,8 @@ impl<'a> WriteTxn<'a> {
         let (KeyMeta { create_revision, version, .. }, previous_lease) =
             done.ok_or_else(|| revision_order_error(revision))?;
         (kv.create_revision, kv.version) = (create_revision, version);
-        let stored = record::encode_put(&kv);
-        self.backend.put(Bucket::Key, Bytes::copy_from_slice(&revision.to_bytes()), stored.clone());
+        let (stored_key, stored) = record::encode_stored(&kv, revision);
+        self.backend.put(Bucket::Key, stored_key, stored.clone());
         self.events.push(Event {
             kind: EventKind::Put,
             key: kv.key,

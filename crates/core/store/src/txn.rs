@@ -11,6 +11,7 @@ use std::cmp::Ordering;
 
 use bytes::Bytes;
 use mvcc::{KvReader, RangeQuery, View};
+use smallvec::SmallVec;
 
 use crate::apply::kv::{StoreWrite, decode, reads_previous};
 use crate::apply::{header, kv_error};
@@ -45,7 +46,7 @@ impl Store {
         };
         let mut budget = ResponseBudget::new(needs_response, options);
         let mut write = self.begin();
-        let mut branches = Vec::new();
+        let mut branches = SmallVec::new();
         evaluate_compares(&write, r, &mut branches, &mut outcome.reads.checks)?;
         check(&write, r, &mut branches.iter(), compact_revision, &mut outcome.reads.checks)?;
         let mut response = execute(&mut write, r, &mut branches.iter(), &mut budget)?;
@@ -303,7 +304,7 @@ fn branch(r: &pb::TxnRequest, succeeded: bool) -> &[pb::RequestOp] {
 fn evaluate_compares(
     write: &StoreWrite<'_>,
     r: &pb::TxnRequest,
-    branches: &mut Vec<bool>,
+    branches: &mut SmallVec<[bool; 16]>,
     reads: &mut u64,
 ) -> Result<(), ApplyError> {
     let mut succeeded = true;

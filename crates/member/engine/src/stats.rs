@@ -336,8 +336,9 @@ fn writes(outcome: &store::Outcome) -> (u64, u64) {
         Ok(store::Response::Put(_)) => (1, 0),
         Ok(store::Response::DeleteRange(_)) => (0, 1),
         Ok(store::Response::Txn(txn)) => {
-            let (mut puts, mut deletes, mut txns) = (0, 0, vec![txn]);
-            while let Some(txn) = txns.pop() {
+            let (mut puts, mut deletes, mut txns) = (0, 0, Vec::new());
+            let mut outermost = Some(txn);
+            while let Some(txn) = outermost.take().or_else(|| txns.pop()) {
                 for response in txn.responses.iter().filter_map(|op| op.response.as_ref()) {
                     match response {
                         ResponsePut(_) => puts += 1,
