@@ -202,3 +202,23 @@ fn top_of_a_long_sorted_range_is_the_start_of_the_whole_result() {
         }
     }
 }
+
+#[test]
+fn puts_after_a_comparison_keep_the_keys_in_order() {
+    for compared in ["a", "b", "c", "d"] {
+        for puts in [["b", "c"], ["c", "b"], ["a", "d"], ["d", "a"]] {
+            let mut store = Store::new();
+            store.put("c", "old");
+            let mut txn = store.kv.begin(&mut store.backend);
+            assert_eq!(txn.get_indexed(&compared.into()).is_some(), compared == "c");
+            for key in puts {
+                let version = txn.put(key.into(), "new".into(), 0).unwrap().version;
+                assert_eq!(version, if key == "c" { 2 } else { 1 }, "{compared}, {puts:?}");
+            }
+            let found = txn.range(&RangeQuery::range("a", "z")).unwrap().kvs;
+            let keys = Vec::from_iter(found.iter().map(|record| kv_of(record).key));
+            let expected = std::collections::BTreeSet::from([puts[0], puts[1], "c"]);
+            assert_eq!(keys, Vec::from_iter(expected), "{compared}, {puts:?}");
+        }
+    }
+}

@@ -239,6 +239,25 @@ fn filters_omit_events_and_empty_responses() {
 }
 
 #[test]
+fn prev_kv_is_from_before_the_revision_and_never_compacted() {
+    let mut w = WatchedStore::new();
+    w.put("a", "1");
+    w.add(WatchSpec { prev_kv: true, ..all() }).unwrap();
+    let mut txn = w.store.kv.begin(&mut w.store.backend);
+    for value in ["2", "3"] {
+        txn.put("a".into(), value.into(), 0).unwrap();
+    }
+    let twice = txn.finish().unwrap();
+    w.notify(&twice);
+    assert_eq!(w.take_responses(), ["0@2:created", "0@3:+a3<1 +a3<1"]);
+
+    let late = w.store.put("a", "4");
+    w.store.compact(4);
+    w.notify(&late);
+    assert_eq!(w.take_responses(), ["0@4:+a4"]);
+}
+
+#[test]
 fn prev_kv_is_set_unless_the_key_was_created_or_the_record_compacted() {
     let mut w = WatchedStore::new();
     w.add(WatchSpec { prev_kv: true, ..all() }).unwrap();
