@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -18,37 +19,36 @@ thread_local! {
 #[derive(Debug)]
 pub struct LongReads<S> {
     socket: S,
-    /// The part of the last read that the caller had no room for.
-    rest: io::Cursor<Vec<u8>>,
+    /// The buffer of the last read, until the caller has taken the bytes at `unread`.
+    buffer: Vec<u8>,
+    unread: Range<usize>,
 }
 
 impl<S> LongReads<S> {
     /// Wraps a socket before the handshake.
     pub fn new(socket: S) -> LongReads<S> {
-        LongReads { socket, rest: io::Cursor::default() }
+        LongReads { socket, buffer: Vec::new(), unread: 0..0 }
     }
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for LongReads<S> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let LongReads { socket, rest } = self.get_mut();
-        if !rest.get_ref().is_empty() {
-            let result = Pin::new(&mut *rest).poll_read(cx, buf);
-            if rest.position() == rest.get_ref().len() as u64 {
-                *rest = io::Cursor::default();
-            }
-            return result;
+        let LongReads { socket, buffer, unread } = self.get_mut();
+        let mut result = Poll::Ready(Ok(()));
+        if buffer.is_empty() {
+            *buffer = BUFFER.take();
+            buffer.resize(READ_BYTES, 0);
+            let mut long = ReadBuf::new(buffer);
+            result = Pin::new(socket).poll_read(cx, &mut long);
+            *unread = 0..long.filled().len();
         }
 
-        let mut buffer = BUFFER.take();
-        buffer.reserve(READ_BYTES);
-        let mut long = ReadBuf::uninit(buffer.spare_capacity_mut());
-        let result = Pin::new(socket).poll_read(cx, &mut long);
-
-        let (now, later) = long.filled().split_at(long.filled().len().min(buf.remaining()));
-        buf.put_slice(now);
-        *rest = io::Cursor::new(later.to_vec());
-        BUFFER.set(buffer);
+        let len = unread.len().min(buf.remaining());
+        buf.put_slice(&buffer[unread.start..][..len]);
+        unread.start += len;
+        if unread.start == unread.end {
+            BUFFER.set(std::mem::take(buffer));
+        }
         result
     }
 }
@@ -101,6 +101,6 @@ mod tests {
             }
         }
         assert_eq!(received, sent);
-        assert_eq!(sockets[0].rest.get_ref().capacity(), 0);
+        assert_eq!(sockets[0].buffer.capacity(), 0);
     }
 }
