@@ -2,7 +2,7 @@
 //!
 //! - `balsa-bench` runs Balsa and another etcd alternately under the same loads and compares their performance. It
 //!   starts the servers itself. It also counts the instructions of hot paths, for which it calls the crates below the
-//!   server directly, and the system calls of a write. Started by `cargo xtask bench`;
+//!   server directly, and the system calls, lookups and allocations of a write. Started by `cargo xtask bench`;
 //!   docs/performance.md explains the results.
 //! - `benchmark` measures servers that are running already, with the commands of etcd's tool of the same name;
 //!   docs/tools.md describes it.
@@ -79,6 +79,7 @@ mod results;
 mod run_info;
 mod runner;
 mod scenario;
+mod update;
 mod watch_client;
 mod wire;
 

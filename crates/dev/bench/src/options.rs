@@ -35,7 +35,8 @@ cargo xtask bench [options] [scenario …]     all scenarios except join-2g and 
   --profile NAME   only run one scenario on Balsa and print a CPU profile (needs perf)
   --instructions   only count the instructions of the hot paths and compare them with the baseline
   --calls          only count the system calls of a write and compare them with the baseline (needs strace)
-  --bless          with --instructions or --calls: update the baseline";
+  --update         only count the lookups, allocations and copies of a guarded update, likewise (needs valgrind)
+  --bless          with --instructions, --calls or --update: update the baseline";
 
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -65,6 +66,7 @@ pub struct Options {
     pub profile: Option<String>,
     pub instructions: bool,
     pub calls: bool,
+    pub update: bool,
     pub bless: bool,
     /// Internal: runs a library path `times` times, for callgrind.
     pub path: Option<String>,
@@ -99,6 +101,7 @@ impl Options {
             profile: None,
             instructions: false,
             calls: false,
+            update: false,
             bless: false,
             path: None,
             times: 0,
@@ -129,6 +132,7 @@ impl Options {
                 "--profile" => options.profile = Some(operand()?),
                 "--instructions" => options.instructions = true,
                 "--calls" => options.calls = true,
+                "--update" => options.update = true,
                 "--bless" => options.bless = true,
                 "--path" => options.path = Some(operand()?),
                 "--times" => options.times = operand()?.parse()?,
@@ -144,8 +148,8 @@ impl Options {
                 _ => return Err(format!("no such option or scenario: {arg}\n\n{USAGE}").into()),
             }
         }
-        if options.calls && options.instructions {
-            return Err("run --calls and --instructions one after the other".into());
+        if u8::from(options.calls) + u8::from(options.instructions) + u8::from(options.update) > 1 {
+            return Err("run --calls, --instructions and --update one after the other".into());
         }
         if options.results && options.scenarios.is_empty() {
             options.scenarios.extend(results::SCENARIOS.iter().map(|(name, ..)| (*name).to_owned()));

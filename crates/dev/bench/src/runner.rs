@@ -46,6 +46,9 @@ fn run(options: &Options) -> Result<()> {
     if options.calls {
         return calls::run(options);
     }
+    if options.update {
+        return crate::update::run(options);
+    }
     if let Some(scenario) = &options.profile {
         return profile(options, scenario);
     }

@@ -79,20 +79,7 @@ impl Load {
     pub fn run(&mut self, writes: usize) -> Result<()> {
         for nth in 0..writes {
             let start = Instant::now();
-            let number = nth % KEYS;
-            let resource_index = MIX[number % MIX.len()];
-            let resource = &RESOURCES[resource_index];
-            let connection = resource_index * self.members + nth % self.members;
-            let key = Bytes::from(format!("{}{number}", resource.prefix));
-
-            if resource.is_watched {
-                self.expected_events += self.members;
-            }
-            let put = request::put_op(key.clone(), request::value(resource.value_bytes));
-            let txn = calls::guarded(key.clone(), self.mod_revisions[number], put);
-            let response = self.call(connection, request::TXN, &txn)?;
-            calls::refresh(&mut self.mod_revisions[number], response)?;
-
+            let (connection, key) = self.write(nth % KEYS, nth % self.members)?;
             if nth.is_multiple_of(WRITES_PER_GET) {
                 self.idle_until(start + INTERVAL * 2 / 3)?;
                 self.call(connection, request::RANGE, &RangeRequest { key, ..RangeRequest::default() })?;
@@ -100,6 +87,28 @@ impl Load {
             self.idle_until(start + INTERVAL)?;
         }
         Ok(())
+    }
+
+    /// Renews a node's lease at a member, without pauses.
+    pub fn renew_lease(&mut self, member: usize, times: u64) -> Result<()> {
+        (0..times).try_for_each(|_| self.write(0, member).map(drop))
+    }
+
+    /// Sends a guarded write of the key with this number to a member. Returns its connection and the key.
+    fn write(&mut self, number: usize, member: usize) -> Result<(usize, Bytes)> {
+        let resource_index = MIX[number % MIX.len()];
+        let resource = &RESOURCES[resource_index];
+        let connection = resource_index * self.members + member;
+        let key = Bytes::from(format!("{}{number}", resource.prefix));
+
+        if resource.is_watched {
+            self.expected_events += self.members;
+        }
+        let put = request::put_op(key.clone(), request::value(resource.value_bytes));
+        let txn = calls::guarded(key.clone(), self.mod_revisions[number], put);
+        let response = self.call(connection, request::TXN, &txn)?;
+        calls::refresh(&mut self.mod_revisions[number], response)?;
+        Ok((connection, key))
     }
 
     /// Makes a call, and returns its response once all expected watch events have arrived too.

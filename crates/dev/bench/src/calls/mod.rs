@@ -17,7 +17,7 @@
 //!
 //! Heartbeats and timers come on top, and concurrent writes share calls.
 
-mod load;
+pub mod load;
 mod trace;
 
 use crate::baseline::BaselineFile;

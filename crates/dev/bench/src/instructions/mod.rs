@@ -5,7 +5,7 @@
 //! with one client. Their counts include periodic work of the server, so the minimum of three runs is used.
 
 pub mod library;
-mod server;
+pub mod server;
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -66,10 +66,7 @@ pub fn run_library_path(name: &str, times: u64) -> Result<()> {
 
 /// Counts all paths and compares them with the baseline, or updates it.
 pub fn run(balsa: Option<PathBuf>, bless: bool) -> Result<()> {
-    let valgrind = Command::new("valgrind").arg("--version").stdout(Stdio::null()).status();
-    if !valgrind.is_ok_and(|status| status.success()) {
-        return Err("valgrind is needed to count instructions: apt-get install valgrind".into());
-    }
+    require_valgrind()?;
     let mut counted = Vec::new();
     let mut record = |name, description, count| {
         eprintln!("{name:14} {count:>9}  {description}");
@@ -88,6 +85,14 @@ pub fn run(balsa: Option<PathBuf>, bless: bool) -> Result<()> {
         record(path.name, path.description, per_operation(path.times, SERVER_RUNS, count)?);
     }
     if bless { BASELINE.write(&counted) } else { BASELINE.read()?.compare(&counted) }
+}
+
+pub fn require_valgrind() -> Result<()> {
+    let valgrind = Command::new("valgrind").arg("--version").stdout(Stdio::null()).status();
+    if !valgrind.is_ok_and(|status| status.success()) {
+        return Err("valgrind is needed to count: apt-get install valgrind".into());
+    }
+    Ok(())
 }
 
 fn tolerance(name: &str, before: u64) -> u64 {
@@ -122,7 +127,7 @@ fn count_library_path(path: &LibraryPath, times: u64) -> Result<u64> {
 }
 
 /// Returns the command line prefix that runs a program under callgrind.
-fn callgrind(out: &Path) -> Vec<OsString> {
+pub fn callgrind(out: &Path) -> Vec<OsString> {
     let mut out_flag = OsString::from("--callgrind-out-file=");
     out_flag.push(out);
     vec!["valgrind".into(), "--quiet".into(), "--tool=callgrind".into(), out_flag]
@@ -137,7 +142,7 @@ fn total(out: &Path) -> Result<u64> {
 
 /// Creates a temporary directory, in memory if possible. Waiting for a disk would add periodic work of the server to
 /// the counts.
-fn scratch() -> Result<tempfile::TempDir> {
+pub fn scratch() -> Result<tempfile::TempDir> {
     let memory = Path::new("/dev/shm");
     let parent = if memory.is_dir() { memory.to_owned() } else { std::env::temp_dir() };
     Ok(tempfile::Builder::new().prefix("balsa-count-").tempdir_in(parent)?)

@@ -27,7 +27,7 @@ pub const PATHS: &[ServerPath] = &[
 ];
 
 /// Long intervals for periodic work, because a server runs about fifty times slower under callgrind.
-const FLAGS: &[&str] = &[
+pub const FLAGS: &[&str] = &[
     "--heartbeat-interval=1000",
     "--election-timeout=10000",
     "--backend-batch-interval=1h",
