@@ -5,7 +5,6 @@ use std::sync::{Arc, OnceLock};
 use bytes::{BufMut, Bytes};
 use smallvec::SmallVec;
 
-use crate::Revision;
 use crate::deletes::Deletes;
 
 /// Kind of an event.
@@ -31,8 +30,8 @@ pub struct Event {
     pub create_revision: i64,
     /// Revision of this change.
     pub mod_revision: i64,
-    /// Where the record for `prev_kv` is stored, if the writer knew that. Otherwise the index has it.
-    pub prev_revision: Option<Revision>,
+    /// Until `prev_kv` is read, the revision whose first change is that record. If this is 0, the index is asked.
+    pub prev_revision: i64,
     /// The encoded `mvccpb.KeyValue` before the change; only set for watchers that request it.
     pub prev_kv: Option<Bytes>,
 }
@@ -168,7 +167,7 @@ mod tests {
                     record: record.encode_to_vec().into(),
                     create_revision: 0,
                     mod_revision: 300,
-                    prev_revision: None,
+                    prev_revision: 0,
                     prev_kv: prev_kv.as_ref().map(|kv| kv.encode_to_vec().into()),
                 };
                 let mut out = Vec::new();

@@ -166,8 +166,10 @@ impl View {
     /// # Errors
     /// [`Error::Damaged`] if the record is missing.
     pub(crate) fn fill_prev(&self, event: &mut Event) -> Result<(), Error> {
-        let known = event.prev_revision.filter(|_| event.mod_revision > self.shared.compacted());
-        let revision = known.or_else(|| self.previous(event).map(|meta| meta.modified));
+        let revision = match std::mem::take(&mut event.prev_revision) {
+            known @ 1.. if event.mod_revision > self.shared.compacted() => Some(Revision::new(known, 0)),
+            _ => self.previous(event).map(|meta| meta.modified),
+        };
         event.prev_kv = revision.map(|revision| self.record(revision)).transpose()?;
         Ok(())
     }

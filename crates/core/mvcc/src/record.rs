@@ -58,7 +58,7 @@ impl Delete {
             record: self.event,
             create_revision: 0,
             mod_revision,
-            prev_revision: None,
+            prev_revision: 0,
             prev_kv: None,
         }
     }

@@ -115,27 +115,26 @@ impl<'a> WriteTxn<'a> {
             _ => index.find(&kv.key),
         };
         let old = index.get_found(found, i64::MAX);
-        if let Some(ledger) = &self.shared.ledger {
-            let (created, version) =
-                old.map_or((revision.main, 1), |old| (old.create_revision, old.version.saturating_add(1)));
-            ledger.put(&kv.key, old, revision.main, record_len(created, version) as usize);
-        }
         let done = index.put_found(found, &kv.key, revision, lease, record_len);
         drop(index);
 
         let (KeyMeta { create_revision, version, .. }, previous_lease) =
             done.ok_or_else(|| revision_order_error(revision))?;
+        if let Some(ledger) = &self.shared.ledger {
+            ledger.put(&kv.key, old, revision.main, record_len(create_revision, version) as usize);
+        }
         (kv.create_revision, kv.version) = (create_revision, version);
         let (stored_key, stored) = record::encode_stored(&kv, revision);
         self.backend.put(Bucket::Key, stored_key, stored.clone());
+        // Watchers get the record from before the transaction, also if that has already put the key.
+        let before = old.map(|old| old.modified).filter(|old| old.main < revision.main);
         self.events.push(Event {
             kind: EventKind::Put,
             key: kv.key,
             record: stored,
             create_revision,
             mod_revision: revision.main,
-            // Watchers get the record from before the transaction, also if that has already put the key.
-            prev_revision: old.map(|old| old.modified).filter(|old| old.main < revision.main),
+            prev_revision: before.filter(|before| before.sub == 0).map_or(0, |before| before.main),
             prev_kv: None,
         });
         self.changes += 1;

@@ -522,5 +522,5 @@ fn event_of(stored: crate::RecordKey, value: Bytes) -> Result<Event, Error> {
     } else {
         (EventKind::Put, fields.create_revision, value)
     };
-    Ok(Event { kind, key, record, create_revision, mod_revision, prev_revision: None, prev_kv: None })
+    Ok(Event { kind, key, record, create_revision, mod_revision, prev_revision: 0, prev_kv: None })
 }

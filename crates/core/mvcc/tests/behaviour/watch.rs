@@ -779,7 +779,7 @@ fn response_is_split_into_fragments_below_the_limit() {
         record: vec![0; length].into(),
         create_revision: 1,
         mod_revision: 1,
-        prev_revision: None,
+        prev_revision: 0,
         prev_kv: None,
     };
     // A record of 90 bytes takes 94 bytes in the response.

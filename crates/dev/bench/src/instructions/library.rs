@@ -121,7 +121,7 @@ pub fn event(times: u64) -> Result<()> {
             record: record.clone(),
             create_revision: 2,
             mod_revision: revision,
-            prev_revision: None,
+            prev_revision: 0,
             prev_kv: None,
         };
         hub.notify(&Arc::new(EventBatch::from_events(revision, vec![event])), reader.kv())?;
