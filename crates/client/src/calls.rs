@@ -2,7 +2,7 @@
 use proto::etcdserverpb::*;
 use proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 
-use crate::codec::{decode, encode};
+use crate::codec::encode;
 use crate::retry::RetryPolicy::{NonRepeatable, Repeatable};
 use crate::{Client, Error};
 
@@ -15,8 +15,7 @@ macro_rules! calls {
                 /// # Errors
                 /// The server's error, [`Error::Deadline`], or [`Error::Tls`] if no endpoint can be connected to.
                 pub async fn $name(&self, request: $request) -> Result<$response, Error> {
-                    let response = self.unary(concat!("/", $method), $policy, encode(&request)).await?;
-                    Ok(decode(response)?)
+                    self.unary(concat!("/", $method), $policy, encode(&request)).await
                 }
             )*
         }

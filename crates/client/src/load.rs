@@ -1,5 +1,5 @@
 //! Balsa's report of its load: a field of the request and the response of Status that Go etcd ignores.
-use crate::codec::{decode, encode};
+use crate::codec::encode;
 use crate::retry::RetryPolicy::Repeatable;
 use crate::{Client, Error};
 
@@ -23,7 +23,7 @@ impl Client {
     /// As for [`Client::status`]. With authentication, the user needs the role `root`.
     pub async fn load_report(&self) -> Result<Option<String>, Error> {
         let request = encode(&Request { wants_load: true });
-        let response = self.unary("/etcdserverpb.Maintenance/Status", Repeatable, request).await?;
-        Ok(decode::<Response>(response)?.load)
+        let response: Response = self.unary("/etcdserverpb.Maintenance/Status", Repeatable, request).await?;
+        Ok(response.load)
     }
 }

@@ -1,19 +1,23 @@
 //! Unary calls, and the metadata of all calls.
+use std::any::Any;
 use std::pin::pin;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http::uri::PathAndQuery;
+use prost::Message;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::{Request, Status};
 
 use crate::balancer::{Connection, HAS_ALTERNATIVE};
-use crate::codec::Encoded;
+use crate::codec::{self, Encoded};
 use crate::retry::RetryPolicy;
 use crate::{Client, Error};
 
 /// Sent as the metadata `client-api-version`. Servers count clients by version in a metric.
 const API_VERSION: &str = "3.7";
+
+type AnyResponse = Box<dyn Any + Send>;
 
 /// Tells the member if the call can go to another endpoint.
 pub(crate) fn announce_alternative<Q>(request: &mut Request<Q>, connection: &Connection) {
@@ -24,12 +28,25 @@ pub(crate) fn announce_alternative<Q>(request: &mut Request<Q>, connection: &Con
 
 impl Client {
     /// Sends a request, with retries according to `policy`, within the client's timeout.
-    pub(crate) fn unary(
+    pub(crate) async fn unary<R: Message + Default + 'static>(
         &self,
         method: &'static str,
         policy: RetryPolicy,
         request: Bytes,
-    ) -> BoxFuture<'_, Result<Bytes, Error>> {
+    ) -> Result<R, Error> {
+        let decode = |message| Ok(Box::new(codec::decode::<R>(message)?) as AnyResponse);
+        let response = self.unary_any(method, policy, request, decode).await?;
+        Ok(*response.downcast().expect("decode returns this type"))
+    }
+
+    /// The part of [`Client::unary`] that all types of responses share, so that it is compiled once.
+    fn unary_any(
+        &self,
+        method: &'static str,
+        policy: RetryPolicy,
+        request: Bytes,
+        decode: fn(Bytes) -> Result<AnyResponse, Status>,
+    ) -> BoxFuture<'_, Result<AnyResponse, Error>> {
         Box::pin(async move {
             let (size, max) = (request.len(), self.options.max_send_bytes);
             if size > max {
@@ -38,7 +55,9 @@ impl Client {
                 self.report_failed_attempt(method, 0, None, &status);
                 return Err(status.into());
             }
-            self.call(method, policy, |connection| self.send(connection, method, request.clone())).await
+            let attempt =
+                |connection| async { decode(self.send(connection, method, request.clone()).await?) };
+            self.call(method, policy, attempt).await
         })
     }
 

@@ -18,6 +18,18 @@ async fn reach(options: Options) -> Box<Client> {
 }
 
 #[tokio::test]
+async fn malformed_response_is_reported_as_a_failed_attempt() {
+    let server = Server::start(&[Reply::Garble]).await;
+    let (sender, peers) = std::sync::mpsc::channel();
+    let on_failed_attempt =
+        move |failed: &client::FailedAttempt<'_>| sender.send(failed.peer.map(str::to_owned)).unwrap();
+    let options =
+        Options { on_failed_attempt: Some(Arc::new(on_failed_attempt)), ..Options::new([&server.address]) };
+    call(&*connect(options).await, "Put").await.unwrap_err();
+    assert_eq!(Vec::from_iter(peers.try_iter()), [Some(server.address)]);
+}
+
+#[tokio::test]
 async fn write_waits_for_a_server_that_has_stopped_since_the_last_call() {
     // Connections to a socket that is bound, but does not listen, are refused.
     let bound = |address| {

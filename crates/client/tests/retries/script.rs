@@ -17,6 +17,9 @@ pub enum Reply {
     /// Succeeds, and then closes the connection gracefully.
     SucceedAndClose,
     Fail(Code, &'static str),
+    /// Succeeds with a message that does not decode.
+    #[allow(dead_code, reason = "the tests of the proxy share this file")]
+    Garble,
     /// Resets the stream with `REFUSED_STREAM`.
     Refuse,
     /// Closes the connection without a response.
@@ -92,13 +95,14 @@ pub async fn serve(socket: TcpStream, script: Arc<Mutex<Script>>) {
             Reply::Fail(code, text) => {
                 respond.send_response(Status::new(code, text).into_http(), true).unwrap();
             }
+            Reply::Garble => send(vec![vec![0xff]], respond),
             Reply::Refuse => respond.send_reset(h2::Reason::REFUSED_STREAM),
             Reply::Crash => return,
         }
     }
 }
 
-fn succeed(method: &str, mut respond: SendResponse<Bytes>) {
+fn succeed(method: &str, respond: SendResponse<Bytes>) {
     let header = Some(ResponseHeader { revision: 1, ..Default::default() });
     // 1 is also the id that the gRPC proxy requests for its first watch.
     let watch = WatchResponse { header, watch_id: 1, ..Default::default() };
@@ -109,6 +113,10 @@ fn succeed(method: &str, mut respond: SendResponse<Bytes>) {
         }
         _ => vec![Vec::new()],
     };
+    send(messages, respond);
+}
+
+fn send(messages: Vec<Vec<u8>>, mut respond: SendResponse<Bytes>) {
     let head = http::Response::builder().header("content-type", "application/grpc").body(()).unwrap();
     let mut stream = respond.send_response(head, false).unwrap();
     for message in messages {
