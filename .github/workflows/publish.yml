@@ -47,14 +47,16 @@ jobs:
         run: |
           version=${TAG#v}
           long=$(tar -xOf "balsa-$TAG-linux-amd64.oci.tar" index.json |
-            jq -r '.manifests[1].annotations["org.opencontainers.image.ref.name"]')
+            jq -r '.manifests[1, 3].annotations["org.opencontainers.image.ref.name"]')
           docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$GH_TOKEN"
           # kubeadm needs a name that ends in /etcd.
           for image in "ghcr.io/${GH_REPO,,}"{,/etcd}; do
             for arch in amd64 arm64; do
               skopeo copy "oci-archive:balsa-$TAG-linux-$arch.oci.tar:$version" "docker://$image:$version-$arch"
             done
-            docker buildx imagetools create --tag "$image:$version" --tag "$image:$long" "$image:$version"-{amd64,arm64}
+            for tag in "$version" $long; do
+              docker buildx imagetools create --tag "$image:$tag" "$image:$version"-{amd64,arm64}
+            done
             cosign sign --yes --recursive "$image@$(skopeo inspect --format '{{.Digest}}' "docker://$image:$version")"
           done
       - name: Push the chart, with that image as its default

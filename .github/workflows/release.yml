@@ -1,4 +1,4 @@
-# For a tag such as v0.1.4: runs CI, builds and tries the files of each architecture, and attaches them to a draft of
+# For a tag vVERSION: runs CI, builds and tries the files of each architecture, and attaches them to a draft of
 # the release. Nothing reaches a registry until a maintainer publishes that draft, which starts publish.yml.
 name: Release
 

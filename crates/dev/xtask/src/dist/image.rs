@@ -17,15 +17,24 @@ const NON_ROOT: &str = "65532";
 /// The version of etcd that the programs report.
 pub const ETCD_VERSION: &str = "3.7.1";
 
-/// Returns the tags of the image. etcd's operator and kubeadm need the second, because they read a tag as the version
-/// of etcd.
-fn tags() -> [String; 2] {
-    [VERSION.to_owned(), format!("{ETCD_VERSION}-balsa.{VERSION}")]
+/// The newest release of etcd with which the recordings and the random test agree (CONTRIBUTING.md).
+const COMPARED_VERSION: &str = "3.7.5";
+
+/// Returns the tags that etcd's operator and kubeadm need, because they read a tag as the version of etcd. The operator
+/// takes the first for a downgrade from a later patch release.
+fn long_tags() -> [String; 2] {
+    [ETCD_VERSION, COMPARED_VERSION].map(|etcd| format!("{etcd}-balsa.{VERSION}"))
 }
 
-/// Returns the name for kubeadm, which appends `/etcd` to a repository. No registry can serve another image under it.
-fn kubeadm_name() -> String {
-    format!("localhost/balsa/etcd:{}", tags()[1])
+/// Returns the tags of the image.
+fn tags() -> [String; 3] {
+    let [reported, compared] = long_tags();
+    [VERSION.to_owned(), reported, compared]
+}
+
+/// Returns the names for kubeadm, which appends `/etcd` to a repository. No registry can serve another image under them.
+fn kubeadm_names() -> [String; 2] {
+    long_tags().map(|tag| format!("localhost/balsa/etcd:{tag}"))
 }
 
 /// Downloads packages from the mirror of this machine, and returns a root file system with what the programs need.
@@ -110,7 +119,7 @@ pub fn write_image(build: &Build<'_>, root: &Path) -> Result<()> {
     // `docker load` reads this file instead of the index.
     let path = |blob: &Value| blob_path(blob["digest"].as_str().unwrap_or_default());
     let mut names = tags().map(|tag| format!("balsa:{tag}")).to_vec();
-    names.push(kubeadm_name());
+    names.extend(kubeadm_names());
     let docker = json!([{"Config": path(&config), "RepoTags": names, "Layers": [path(&layer)]}]);
     write(layout.join("manifest.json"), docker.to_string())?;
     run(build
@@ -122,8 +131,9 @@ pub fn write_image(build: &Build<'_>, root: &Path) -> Result<()> {
 
 /// Returns the index of the archive, which lists the manifest once for each name.
 fn index(manifest: &Value) -> Value {
-    let [short, long] = tags().map(|tag| (format!("docker.io/library/balsa:{tag}"), tag));
-    let manifests = [short, long, (kubeadm_name(), kubeadm_name())].map(|(name, tag)| {
+    let [short, reported, compared] = tags().map(|tag| (format!("docker.io/library/balsa:{tag}"), tag));
+    let [kubeadm_reported, kubeadm_compared] = kubeadm_names().map(|name| (name.clone(), name));
+    let manifests = [short, reported, kubeadm_reported, compared, kubeadm_compared].map(|(name, tag)| {
         let mut tagged = manifest.clone();
         tagged["annotations"] = json!({
             "org.opencontainers.image.ref.name": tag,
@@ -172,16 +182,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn image_has_the_documented_tag_with_the_version_that_members_report() {
+    fn image_has_tags_for_the_reported_and_the_compared_version() {
         let reported = include_str!("../../../../member/settings/src/version.rs");
         assert!(reported.contains(&format!("ETCD_VERSION: &str = {ETCD_VERSION:?}")));
         let index = index(&json!({}));
-        let tag = index["manifests"][1]["annotations"]["org.opencontainers.image.ref.name"].as_str().unwrap();
-        assert!(tag.starts_with(ETCD_VERSION), "{tag}");
-        assert_eq!(
-            index["manifests"][2]["annotations"]["io.containerd.image.name"],
-            format!("localhost/balsa/etcd:{tag}")
-        );
-        assert!(include_str!("../../../../../docs/install.md").contains(&format!("version: {tag}\n")));
+        for (at, version) in [(1, ETCD_VERSION), (3, COMPARED_VERSION)] {
+            let tag = format!("{version}-balsa.{VERSION}");
+            assert_eq!(index["manifests"][at]["annotations"]["org.opencontainers.image.ref.name"], tag);
+            assert_eq!(
+                index["manifests"][at + 1]["annotations"]["io.containerd.image.name"],
+                format!("localhost/balsa/etcd:{tag}")
+            );
+            assert!(include_str!("../../../../../docs/install.md").contains(&tag), "{tag}");
+        }
     }
 }
