@@ -14,7 +14,7 @@ fn check(document: &str) {
 #[test]
 #[ignore = "external: jq, user namespaces"]
 fn commands_of_the_operations_guide_work_as_written() {
-    check(include_str!("../../../docs/operations.md"));
+    check(concat!(include_str!("../../../docs/examples.md"), include_str!("../../../docs/operations.md")));
 }
 
 #[test]
@@ -26,7 +26,7 @@ fn commands_of_an_operator_work_during_outages() {
 #[test]
 #[ignore = "external: jq, user namespaces"]
 fn commands_of_the_migration_guide_work_as_written() {
-    check(include_str!("../../../docs/switching.md"));
+    check(concat!(include_str!("../../../docs/examples.md"), include_str!("../../../docs/switching.md")));
 }
 
 #[test]

@@ -13,12 +13,15 @@ pub fn check(document: &str) {
 #[test]
 #[ignore = "external: user namespaces"]
 fn commands_of_the_backup_guide_work_as_written() {
-    check(include_str!("../../../../docs/backup.md"));
+    check(concat!(include_str!("../../../../docs/examples.md"), include_str!("../../../../docs/backup.md")));
 }
 
 #[test]
 #[ignore = "external: openssl, user namespaces"]
 fn commands_of_the_recovery_guide_work_as_written() {
     cluster::external::require_program("openssl");
-    check(include_str!("../../../../docs/recovery.md"));
+    check(concat!(
+        include_str!("../../../../docs/examples.md"),
+        include_str!("../../../../docs/recovery.md")
+    ));
 }
