@@ -139,7 +139,7 @@ pub(super) static FLAGS: &[Flag] = &[
     flag("auto-bootstrap", Clustering, Bool(|d| &mut d.config.auto_bootstrap), Supported,
         "Guard against split brain: without data, bootstrap a cluster only when all members of --initial-cluster are empty and the backup has no history. Otherwise join a cluster that has added this member, or wait. Balsa only."),
     flag("members-file", Clustering, Text(|d| &mut d.config.members_file), Supported,
-        "File with one NAME=PEER-URL on each line, instead of --initial-cluster. The leader adds, replaces and removes members to match it. Give the same list to all members. Implies --auto-bootstrap. Balsa only."),
+        "File with one NAME=PEER-URL on each line, instead of --initial-cluster. The leader adds, replaces and removes members to match it. Give the same list to all members. Implies --auto-bootstrap. To offer a salvage, the member needs etcdutl beside etcd or in PATH. Balsa only."),
     flag("rescue-file", Clustering, Text(|d| &mut d.config.rescue_file), Supported,
         "Disaster recovery with --members-file: after most members have lost their data, their logs offer a code. Put it into this file to have etcdutl recover the survivor, or restore the backup. Balsa only."),
     flag("auto-repair", Clustering, Bool(|d| &mut d.config.auto_repair), Supported,
