@@ -54,9 +54,9 @@ jobs:
             for arch in amd64 arm64; do
               skopeo copy "oci-archive:balsa-$TAG-linux-$arch.oci.tar:$version" "docker://$image:$version-$arch"
             done
-            for tag in "$version" $long; do
-              docker buildx imagetools create --tag "$image:$tag" "$image:$version"-{amd64,arm64}
-            done
+            tags=()
+            for tag in "$version" $long; do tags+=(--tag "$image:$tag"); done
+            docker buildx imagetools create "${tags[@]}" "$image:$version"-{amd64,arm64}
             cosign sign --yes --recursive "$image@$(skopeo inspect --format '{{.Digest}}' "docker://$image:$version")"
           done
       - name: Push the chart, with that image as its default
