@@ -127,8 +127,9 @@ impl Health {
     }
 
     /// Returns whether this member has led for an election timeout without committing its entries.
-    pub(crate) fn lacks_quorum(&self) -> bool {
-        self.stalls.own_quorum.ticks >= self.limits.timeout
+    pub(crate) fn lacks_quorum(&self, raft: &Raft) -> bool {
+        // The quorum may have come back since the last tick.
+        self.stalls.own_quorum.ticks_at(raft.committed().0) >= self.limits.timeout
     }
 
     /// Records the read index of the probe, if it is among `states`.

@@ -363,7 +363,7 @@ impl Node {
             leadership: ready.soft_state,
             conf_state: self.conf_state.take(),
             restore: ready.restore,
-            lacks_quorum: !send_snapshot.is_empty() && self.health.lacks_quorum(),
+            lacks_quorum: !send_snapshot.is_empty() && self.health.lacks_quorum(&self.raft),
             send_snapshot,
             hold_log: self.compaction.take_due_hold(&mut self.raft),
             read_log,

@@ -42,6 +42,11 @@ impl Timer {
         self.ticks = if position.is_some() && position == self.position { self.ticks + 1 } else { 0 };
         self.position = position;
     }
+
+    /// Returns the ticks for which the stage has been at `position`, which is 0 if it has moved since the last tick.
+    pub(crate) fn ticks_at(&self, position: u64) -> u64 {
+        if self.position == Some(position) { self.ticks } else { 0 }
+    }
 }
 
 #[derive(Clone, Default, Debug)]

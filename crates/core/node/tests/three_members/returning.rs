@@ -47,3 +47,33 @@ fn follower_that_refuses_the_snapshot_gets_the_log() {
     cluster.tick(1, 3);
     assert_eq!(snapshots_and_reads(&cluster), (1, 1));
 }
+
+#[test]
+#[cfg_attr(miri, ignore = "takes minutes")]
+fn leader_lacks_no_quorum_that_has_come_back_since_the_last_tick() {
+    for is_back in [false, true] {
+        let mut cluster = Cluster::with_config(|config| Config { catch_up_entries: 10, ..config });
+        cluster.elect(1);
+        cluster.isolated = Some(3);
+        cluster.feed(1, [Input::Unreachable { peer: MemberId(3) }]);
+        for id in 0..500 {
+            cluster.feed(1, [proposal(id)]);
+            cluster.settle();
+        }
+
+        // The second member answers heartbeats, but gets no entries.
+        cluster.loses_large = 1;
+        cluster.feed(1, [proposal(500)]);
+        cluster.tick(1, 15);
+        cluster.loses_large = if is_back { 0 } else { 1 };
+        cluster.tick(1, 1);
+        assert_eq!(cluster.applied(1).len(), 500 + usize::from(is_back));
+
+        let (from, to, term) = (MemberId(3), MemberId(1), cluster.nodes[&1].status().term);
+        let answer = Message { kind: MessageKind::HeartbeatResp, from, to, term, ..Message::default() };
+        cluster.feed(1, [Input::Message(answer)]);
+        let sent =
+            cluster.out[&1].iter().find(|output| !output.send_snapshot.is_empty()).expect("a snapshot");
+        assert_eq!(sent.lacks_quorum, !is_back);
+    }
+}
