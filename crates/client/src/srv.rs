@@ -1,11 +1,9 @@
 //! Discovery of members by DNS SRV records.
 
-#[cfg(feature = "hickory")]
 mod hickory;
 
 use system::net::Resolver;
 
-#[cfg(feature = "hickory")]
 pub use self::hickory::{lookup_error, records, resolver};
 
 /// Returns the client endpoints of the cluster in `domain`, those with TLS first. `name` distinguishes several clusters

@@ -281,7 +281,6 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
 /// Large dependencies that the server can get by accident, each with the remedy.
 const NOT_IN_SERVER: &[(&str, &str)] = &[
     ("icu_provider", "run `cargo update idna_adapter --precise 1.1.0`"),
-    ("hickory-resolver", "use `hickory-proto`, and `client` without its default features"),
     ("clap", "keep it in the crate `terminal`"),
     ("indicatif", "keep it in the crate `terminal`"),
 ];
