@@ -4,14 +4,17 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::{BoxFuture, select_all};
 use parking_lot::Mutex;
+use proto::refusal::Refusal;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
-use tonic::Status;
 use tonic::transport::{Channel, Endpoint as TonicEndpoint};
+use tonic::{Code, Status};
 
 use crate::dial::{DialError, Dialer, TlsSettings, TonicConnector};
 use crate::endpoint::{Endpoint, Security};
 use crate::fault::Fault;
+use crate::refusals::refusal_in;
+use crate::retry::Delivery;
 use crate::socket::{CheckedSocket, ProtocolCheck};
 use crate::{ConnectionCallback, ConnectionEvent, Error, Options};
 
@@ -26,14 +29,12 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 const PING_INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// Time before an endpoint with a [`Fault`] is dialled again.
 const FAULT_PAUSE: Duration = Duration::from_secs(3);
-/// Time for which the endpoint of a sick member is dialled last.
-const SICK_TIME: Duration = Duration::from_secs(5);
-/// Minimum age of a connection to a member that was known to be sick, before the other endpoints are tried again.
-const SICK_STAY_TIME: Duration = Duration::from_secs(1);
+/// Time for which the endpoint of a member that has refused a call is dialled last.
+const AVOID_TIME: Duration = Duration::from_secs(5);
+/// Minimum age of a connection to such a member, before new calls try the other endpoints again.
+const STAY_TIME: Duration = Duration::from_secs(1);
 /// Time in which the transport can still deliver the results of a closed connection.
 const LAST_RESULTS_TIME: Duration = Duration::from_secs(1);
-/// Metadata that asks a member without a quorum to refuse a call instead of letting it wait.
-pub(crate) const HAS_ALTERNATIVE: &str = "balsa-has-alternative";
 /// The flow-control windows are large so that snapshots and long ranges do not wait for window updates.
 const HTTP2_DEFAULTS: Http2Settings =
     Http2Settings { stream_window_bytes: 4 << 20, connection_window_bytes: 8 << 20, pings_while_idle: false };
@@ -66,6 +67,11 @@ impl Connection {
     /// Returns whether a call that the member refuses would be sent to another endpoint.
     pub fn has_alternative(&self) -> bool {
         self.leave_from.is_some_and(|from| from <= Instant::now())
+    }
+
+    /// Returns this connection for a call that must not go to another endpoint.
+    pub fn without_alternative(self) -> Connection {
+        Connection { leave_from: None, ..self }
     }
 
     /// Waits for the result of a request on this connection, or for the end of the connection.
@@ -112,8 +118,8 @@ struct State {
     last_failure: Option<String>,
     /// The last fault of each endpoint.
     faults: Vec<Option<(Instant, Fault)>>,
-    /// When each endpoint was last left because its member was sick.
-    sick_at: Vec<Option<Instant>>,
+    /// The refusal because of which each endpoint was last left, and its time.
+    refusals: Vec<Option<(Refusal, Instant)>>,
 }
 
 impl Balancer {
@@ -131,7 +137,7 @@ impl Balancer {
         let dialers: Vec<_> = endpoints.into_iter().map(dialer).collect();
         let state = State {
             faults: vec![None; dialers.len()],
-            sick_at: vec![None; dialers.len()],
+            refusals: vec![None; dialers.len()],
             ..State::default()
         };
         let unless_zero = |time: Duration| Some(time).filter(|time| !time.is_zero());
@@ -145,6 +151,10 @@ impl Balancer {
             state: Mutex::new(state),
             dialing: tokio::sync::Mutex::default(),
         }
+    }
+
+    pub fn endpoint_count(&self) -> usize {
+        self.dialers.len()
     }
 
     pub fn first_address(&self) -> &str {
@@ -252,14 +262,22 @@ impl Balancer {
         }
     }
 
-    /// Discards the connection to a sick member if it has an alternative. Returns whether it has.
-    pub fn leave_sick(&self, connection: &Connection) -> bool {
-        let leaves = connection.has_alternative();
-        if leaves {
-            self.state.lock().sick_at[connection.endpoint] = Some(Instant::now());
+    /// Discards the connection to a member that has refused a call, and avoids that member for a while.
+    pub fn leave(&self, connection: &Connection, refusal: Refusal) {
+        if self.endpoint_count() > 1 {
+            self.state.lock().refusals[connection.endpoint] = Some((refusal, Instant::now()));
             self.discard(connection);
         }
-        leaves
+    }
+
+    /// Discards the connection if another endpoint may serve the call that failed.
+    pub fn switch_after(&self, status: &Status, connection: &Connection) {
+        let is_broken = status.code() == Code::Unavailable || Delivery::of(status) != Delivery::Possible;
+        match refusal_in(status) {
+            Some(refusal) => self.leave(connection, refusal),
+            None if is_broken => self.discard(connection),
+            None => {}
+        }
     }
 
     /// Returns whether new calls use this connection.
@@ -302,7 +320,7 @@ impl Balancer {
         state.last_failure = None;
         state.faults[endpoint] = None;
         let address = self.dialers[endpoint].endpoint.address.clone();
-        let stay = if state.sick_since(endpoint).is_some() { SICK_STAY_TIME } else { Duration::ZERO };
+        let stay = if state.recent_refusal(endpoint).is_some() { STAY_TIME } else { Duration::ZERO };
         let leave_from = (self.dialers.len() > 1).then(|| Instant::now() + stay);
         let connection = Connection { channel, socket, address, endpoint, serial: state.serial, leave_from };
         state.connection = Some(connection.clone());
@@ -342,15 +360,15 @@ impl Balancer {
 }
 
 impl State {
-    fn sick_since(&self, endpoint: usize) -> Option<Instant> {
-        self.sick_at[endpoint].filter(|at| at.elapsed() < SICK_TIME)
+    fn recent_refusal(&self, endpoint: usize) -> Option<(Refusal, Instant)> {
+        self.refusals[endpoint].filter(|(_, at)| at.elapsed() < AVOID_TIME)
     }
 
-    /// Returns the endpoints in turn, those of sick members last.
+    /// Returns the endpoints in turn. Those whose members refuse calls come last, ordered by their prospects.
     fn dial_order(&self) -> Vec<usize> {
-        let count = self.sick_at.len();
+        let count = self.refusals.len();
         let mut order: Vec<_> = (0..count).map(|position| (self.next + position) % count).collect();
-        order.sort_by_cached_key(|endpoint| self.sick_since(*endpoint));
+        order.sort_by_cached_key(|endpoint| self.recent_refusal(*endpoint));
         order
     }
 

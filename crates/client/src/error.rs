@@ -5,9 +5,6 @@ pub(crate) const AUTH_NOT_ENABLED: &str = "etcdserver: authentication is not ena
 pub(crate) const AUTH_OLD_REVISION: &str = "etcdserver: revision of auth store is old";
 pub(crate) const INVALID_TOKEN: &str = "etcdserver: invalid auth token";
 pub(crate) const USER_EMPTY: &str = "etcdserver: user name is empty";
-pub(crate) const NOT_FOR_LEARNER: &str = "etcdserver: rpc not supported for learner";
-/// Beginning of the errors with which a sick member refuses a request that it has not executed.
-const SICK: &str = "etcdserver: this member cannot serve now";
 /// etcd's client does not know this error of the server, and therefore prints it with the prefix `rpc error:`.
 const LEADER_TRANSFER_TIMEOUT: &str = "etcdserver: request timed out, leader transfer took too long";
 
@@ -45,11 +42,6 @@ impl From<Status> for Error {
             _ => Error::Server(Box::new(with_go_text(status))),
         }
     }
-}
-
-/// Returns whether a sick member has refused the call without executing it.
-pub(crate) fn is_sick(status: &Status) -> bool {
-    status.code() == Code::Unavailable && status.message().starts_with(SICK)
 }
 
 /// Returns the message of errors that etcd defines, and other errors in the format of gRPC.

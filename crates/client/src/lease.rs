@@ -6,9 +6,10 @@ use futures_util::future::BoxFuture;
 use proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
-use tonic::Code;
+use tonic::{Code, Status};
 
 use crate::codec::encode;
+use crate::refusals::refusal_in;
 use crate::{Client, Error, Incoming};
 
 const METHOD: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
@@ -41,7 +42,7 @@ impl Client {
     pub async fn lease_keep_alive_once(&self, id: i64) -> Result<LeaseKeepAliveResponse, Error> {
         let request = encode(&LeaseKeepAliveRequest { id });
         let mut responses = Incoming::new(self.request_stream(request, METHOD).await?);
-        let ended = || tonic::Status::unavailable("the stream ended before the lease was renewed; try again");
+        let ended = || Status::unavailable("the stream ended before the lease was renewed; try again");
         Ok(responses.next().await?.ok_or_else(ended)?)
     }
 
@@ -74,7 +75,7 @@ impl KeepAlive {
             let Ok(renewed) = tokio::time::timeout_at(expiry, self.renew()).await else {
                 return refusal.map_or(Ok(None), Err);
             };
-            let is_sick = matches!(&renewed, Err(Error::Server(status)) if crate::error::is_sick(status));
+            let is_sick = matches!(&renewed, Err(Error::Server(status)) if is_of_sick_member(status));
             refusal = match renewed {
                 Ok(Some(response)) => return Ok(Some(response).filter(|response| response.ttl > 0)),
                 Ok(None) | Err(Error::Deadline) => None,
@@ -131,4 +132,9 @@ impl KeepAlive {
         };
         incoming.next().await
     }
+}
+
+/// Returns whether `status` is a refusal, but not that of a learner, which the caller should learn of.
+fn is_of_sick_member(status: &Status) -> bool {
+    status.code() == Code::Unavailable && refusal_in(status).is_some()
 }

@@ -17,6 +17,7 @@ mod load;
 mod lock;
 mod options;
 pub mod range;
+mod refusals;
 #[doc(hidden)]
 pub mod relay;
 mod retry;

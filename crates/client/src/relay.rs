@@ -12,6 +12,7 @@ use http::{HeaderMap, HeaderValue, Method, Uri};
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::Frame;
 use parking_lot::Mutex;
+use proto::refusal::{HAS_ALTERNATIVE, NO_CONNECTION};
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
@@ -19,9 +20,10 @@ use tonic::body::Body;
 use tonic::codegen::Service;
 use tonic::{Code, Status};
 
-use crate::balancer::{Balancer, Connection, HAS_ALTERNATIVE, Http2Settings};
+use crate::balancer::{Balancer, Connection, Http2Settings};
 use crate::dial::TlsSettings;
 use crate::endpoint::{Endpoint, Security};
+use crate::refusals::{Next, Refusals, refusal_in};
 use crate::retry::Delivery;
 use crate::{Client, Error, Options, error};
 
@@ -34,8 +36,6 @@ const REQUESTS_MAX: usize = 16;
 const CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;
 /// Time that a call waits for a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// After this text, etcd's client repeats even a write.
-const NO_CONNECTION: &str = "there is no connection available";
 /// Minimum time between two changes of the member because of its errors. Each change costs a connection.
 const SWITCH_INTERVAL: Duration = Duration::from_secs(1);
 const PAUSE_BETWEEN_ATTEMPTS: Duration = Duration::from_millis(5);
@@ -116,11 +116,13 @@ impl Relay {
         is_streaming: bool,
     ) -> Result<(Option<mpsc::Sender<Bytes>>, Responses), Status> {
         let mut connect_until = tokio::time::Instant::now() + CONNECT_TIMEOUT;
-        let (mut was_refused, mut learners, mut sick) = (false, 0, 0);
+        let mut was_refused = false;
+        let mut refusals = Refusals::default();
         loop {
             let route = self.route.lock().clone();
             let connected = tokio::time::timeout_at(connect_until, route.balancer.connection()).await;
             let Ok(Ok(connection)) = connected else { return Err(Status::unavailable(NO_CONNECTION)) };
+            let connection = refusals.prepare(connection);
             let (sender, body) = request_body(first.clone(), is_streaming);
             let mut metadata = metadata.clone();
             if connection.has_alternative() {
@@ -130,20 +132,17 @@ impl Relay {
                 Ok(body) => return Ok((sender, Responses { body, link: Link { route, connection } })),
                 Err(status) => status,
             };
+            if let Some(refusal) = refusal_in(&status) {
+                if refusals.add(refusal, &connection, &route.balancer) != Next::Endpoint {
+                    return Err(status);
+                }
+                // The call may have waited at the member.
+                connect_until = tokio::time::Instant::now() + CONNECT_TIMEOUT;
+                continue;
+            }
             match Delivery::of(&status) {
                 Delivery::NotSent => {}
                 Delivery::Refused if !was_refused => was_refused = true,
-                _ if status.message() == error::NOT_FOR_LEARNER && learners + 1 < route.endpoints.len() => {
-                    learners += 1;
-                }
-                _ if error::is_sick(&status)
-                    && sick < route.endpoints.len()
-                    && route.balancer.leave_sick(&connection) =>
-                {
-                    // The call may have waited at the member.
-                    connect_until = tokio::time::Instant::now() + CONNECT_TIMEOUT;
-                    sick += 1;
-                }
                 _ => return Err(route.on_failure(status, &connection)),
             }
             route.balancer.discard(&connection);
@@ -207,8 +206,8 @@ impl Route {
             Some(local) => Status::unavailable(local.message()),
             None => status,
         };
-        if error::is_sick(&status) {
-            self.balancer.leave_sick(connection);
+        if let Some(refusal) = refusal_in(&status) {
+            self.balancer.leave(connection, refusal);
         } else if status.code() == Code::Unavailable {
             self.switch(connection);
         }

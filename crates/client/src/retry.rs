@@ -2,10 +2,12 @@
 use std::error::Error as _;
 use std::time::Duration;
 
+use proto::refusal::Refusal;
 use tonic::{Code, Status};
 
 use crate::balancer::Connection;
 use crate::error::{self, Error};
+use crate::refusals::{Next, Refusals, STUCK_PAUSE, refusal_in};
 use crate::{Client, FailedAttempt};
 
 /// Attempts of a call that a server has responded to, as in etcd's client.
@@ -60,35 +62,48 @@ impl Client {
         policy: RetryPolicy,
         send: impl Fn(Connection) -> F,
     ) -> Result<R, Error> {
-        let attempts = self.call_with_retries(method, policy, send);
-        let Some(limit) = self.timeout else { return attempts.await };
-        tokio::time::timeout(limit, attempts).await.unwrap_or_else(|_| {
-            if policy != RetryPolicy::Stream {
-                self.report_failed_attempt(method, 0, None, &self.deadline_status());
-            }
-            Err(self.balancer.timeout_error())
-        })
+        let mut last_refusal = None;
+        let attempts = self.call_with_retries(method, policy, send, &mut last_refusal);
+        let result = match self.timeout {
+            None => attempts.await,
+            Some(limit) => tokio::time::timeout(limit, attempts).await.unwrap_or_else(|_| {
+                if policy != RetryPolicy::Stream {
+                    self.report_failed_attempt(method, 0, None, &self.deadline_status());
+                }
+                Err(self.balancer.timeout_error())
+            }),
+        };
+        // The error of a timeout has no room for its cause.
+        if let (Err(Error::Deadline), Some((address, status))) = (&result, &last_refusal) {
+            self.report_failed_attempt(method, 0, Some(address), status);
+        }
+        result
     }
 
+    /// Stores the last refusal after which the call went on in `last_refusal`, with the address of its member.
     async fn call_with_retries<R, F: Future<Output = Result<R, Status>>>(
         &self,
         method: &'static str,
         policy: RetryPolicy,
         send: impl Fn(Connection) -> F,
+        last_refusal: &mut Option<(String, Status)>,
     ) -> Result<R, Error> {
         let (mut attempts, mut was_refused) = (0, false);
+        let mut refusals = Refusals::default();
         loop {
-            let connection = self.balancer.connection().await?;
+            let connection = refusals.prepare(self.balancer.connection().await?);
             let status = match send(connection.clone()).await {
                 Ok(response) => return Ok(response),
                 Err(status) => status,
             };
-            if error::is_sick(&status) {
-                attempts += 1;
-                if self.balancer.leave_sick(&connection) && attempts < ATTEMPTS_MAX {
-                    continue;
+            let refusal = refusal_in(&status);
+            let next = refusal.map(|refusal| refusals.add(refusal, &connection, &self.balancer));
+            if let Some(next @ (Next::Endpoint | Next::Stuck)) = next {
+                *last_refusal = Some((connection.address, status));
+                if next == Next::Stuck {
+                    tokio::time::sleep(STUCK_PAUSE).await;
                 }
-                return Err(status.into());
+                continue;
             }
             // As in gRPC, these do not count as attempts, and a refusal is only ignored once.
             let delivery = Delivery::of(&status);
@@ -107,9 +122,9 @@ impl Client {
             }
             attempts += 1;
             let has_attempts = attempts < ATTEMPTS_MAX;
-            self.switch_endpoint_after(&status, &connection);
+            self.balancer.switch_after(&status, &connection);
             let may_repeat = match status.code() {
-                _ if self.is_for_another_member(&status) => has_attempts,
+                _ if refusal == Some(Refusal::Lasting) => false,
                 Code::Unavailable if policy == RetryPolicy::Stream => true,
                 Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled => {
                     has_attempts && policy != RetryPolicy::NonRepeatable
@@ -122,21 +137,6 @@ impl Client {
             }
             tokio::time::sleep(PAUSE_BETWEEN_ATTEMPTS).await;
         }
-    }
-
-    /// Discards the connection if another endpoint may serve the call that failed.
-    pub(crate) fn switch_endpoint_after(&self, status: &Status, connection: &Connection) {
-        let is_broken = status.code() == Code::Unavailable || Delivery::of(status) != Delivery::Possible;
-        if error::is_sick(status) {
-            self.balancer.leave_sick(connection);
-        } else if is_broken || self.is_for_another_member(status) {
-            self.balancer.discard(connection);
-        }
-    }
-
-    /// Returns whether a learner has refused a call that the member at another endpoint may serve.
-    pub(crate) fn is_for_another_member(&self, status: &Status) -> bool {
-        status.message() == error::NOT_FOR_LEARNER && self.endpoints().len() > 1
     }
 
     /// Returns whether a call that failed with `error` was rejected only for outdated credentials, and so may be

@@ -1,5 +1,6 @@
 //! Opens streams: snapshots and streamed ranges here, watches and keep-alives in their own modules.
 use std::pin::pin;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -14,8 +15,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::{Request, Status, Streaming};
 
-use crate::balancer::Connection;
+use crate::balancer::{Balancer, Connection};
 use crate::codec::{Encoded, decode, encode};
+use crate::refusals::refusal_in;
 use crate::retry::RetryPolicy;
 use crate::{Client, Error};
 
@@ -33,6 +35,23 @@ pub(crate) struct Responses {
     /// A response that was received in advance.
     first: Option<Bytes>,
     rest: Streaming<Bytes>,
+    /// Set if the stream is opened again after an error, so that it then goes to another endpoint.
+    origin: Option<(Arc<Balancer>, Connection)>,
+}
+
+impl Responses {
+    async fn next(&mut self) -> Result<Option<Bytes>, Status> {
+        if let Some(first) = self.first.take() {
+            return Ok(Some(first));
+        }
+        let next = self.rest.message().await;
+        if let (Err(status), Some((balancer, connection))) = (&next, &self.origin)
+            && let Some(refusal) = refusal_in(status)
+        {
+            balancer.leave(connection, refusal);
+        }
+        next
+    }
 }
 
 impl<R> Incoming<R> {
@@ -48,11 +67,7 @@ impl<R> Incoming<R> {
     /// # Errors
     /// The stream ended with an error.
     pub async fn next(&mut self) -> Result<Option<R>, Error> {
-        let response = match self.responses.first.take() {
-            Some(first) => Some(first),
-            None => self.responses.rest.message().await?,
-        };
-        Ok(response.map(self.decode).transpose()?)
+        Ok(self.responses.next().await?.map(self.decode).transpose()?)
     }
 }
 
@@ -102,7 +117,7 @@ impl Client {
             let request = self.single(request.clone());
             async move {
                 let mut rest = self.open(connection, request, method).await?;
-                Ok(Responses { first: rest.message().await?, rest })
+                Ok(Responses { first: rest.message().await?, rest, origin: None })
             }
         };
         Box::pin(self.call(method, RetryPolicy::Stream, start))
@@ -124,8 +139,8 @@ impl Client {
             // A member without a leader then refuses the stream.
             request.metadata_mut().insert("hasleader", AsciiMetadataValue::from_static("true"));
             let opened = self.open(connection.clone(), request, method).await;
-            let rest = opened.inspect_err(|status| self.switch_endpoint_after(status, &connection))?;
-            Ok((sender, Responses { first: None, rest }))
+            let rest = opened.inspect_err(|status| self.balancer.switch_after(status, &connection))?;
+            Ok((sender, Responses { first: None, rest, origin: Some((self.balancer.clone(), connection)) }))
         })
     }
 

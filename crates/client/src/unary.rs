@@ -6,10 +6,11 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http::uri::PathAndQuery;
 use prost::Message;
+use proto::refusal::HAS_ALTERNATIVE;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::{Request, Status};
 
-use crate::balancer::{Connection, HAS_ALTERNATIVE};
+use crate::balancer::Connection;
 use crate::codec::{self, Encoded};
 use crate::retry::RetryPolicy;
 use crate::{Client, Error};

@@ -9,6 +9,7 @@ use tokio::sync::mpsc;
 use tonic::Code;
 
 use crate::codec::encode;
+use crate::refusals::refusal_in;
 use crate::stream::REQUESTS_MAX;
 use crate::{Client, Error, Incoming};
 
@@ -125,7 +126,7 @@ impl Watcher {
         match error {
             Error::Server(status) => {
                 matches!(status.code(), Code::Unavailable | Code::Internal | Code::Unknown | Code::Cancelled)
-                    || self.client.is_for_another_member(status)
+                    || refusal_in(status).is_some() && self.client.endpoints().len() > 1
             }
             Error::Deadline => true,
             _ => false,

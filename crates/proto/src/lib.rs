@@ -10,6 +10,8 @@
 pub mod lenient;
 #[doc(hidden)]
 pub mod methods;
+#[doc(hidden)]
+pub mod refusal;
 
 pub mod authpb {
     include!("gen/authpb.rs");

@@ -7,6 +7,7 @@ use std::time::Duration;
 use client::{Client, Error, Options, range};
 use proto::etcdserverpb::*;
 use tokio::net::TcpListener;
+use tonic::Code;
 
 use super::script::*;
 
@@ -112,15 +113,72 @@ async fn call_that_a_learner_refuses_goes_to_the_next_endpoint() {
     }
 }
 
+/// What this release and the earlier ones say. The texts are written out, because these members will not change.
+const REFUSALS: [&str; 7] = [
+    "etcdserver: this member cannot serve now, but others can; the request was not executed, send it to another endpoint",
+    "etcdserver: this member cannot serve now; the request was not executed, send it to another endpoint",
+    "etcdserver: this member still cannot serve; the request was not executed, send it to another endpoint",
+    "etcdserver: this member cannot serve now, because its data is damaged; use another member if there is one, and run 'etcdctl diagnostic'",
+    "etcdserver: this member cannot serve now, because its data is damaged; send the request to another endpoint, and run 'etcdctl diagnostic'",
+    "etcdserver: this member cannot serve now, because page 7 has a wrong checksum",
+    "etcdserver: request refused because the audit log cannot be written",
+];
+
+/// Starts a server for each script, and returns a client of all.
+async fn cluster<const N: usize>(
+    scripts: [&[Reply]; N],
+) -> (impl Deref<Target = Client> + use<N>, Vec<Server>) {
+    let mut servers = Vec::new();
+    for replies in scripts {
+        servers.push(Server::start(replies).await);
+    }
+    (connect(Options::new(servers.iter().map(|server| &server.address))).await, servers)
+}
+
 #[tokio::test]
-async fn call_that_a_sick_member_refuses_goes_to_the_next_endpoint() {
-    for method in ["Put", "Txn", "Range", "RangeStream", "LeaseKeepAlive", "Watch"] {
-        let (sick, healthy) = (Server::start(&[SICK; 9]).await, Server::start(&[]).await);
-        let client = connect(Options::new([&sick.address, &healthy.address])).await;
-        call(&client, method).await.unwrap();
-        assert_eq!(healthy.calls(), method);
+async fn refused_call_goes_to_the_next_endpoint() {
+    for text in REFUSALS {
+        let refusal = [Reply::Fail(Code::Unavailable, text); 9];
+        for method in ["Put", "Txn", "Range", "RangeStream", "LeaseKeepAlive", "Watch"] {
+            let (client, servers) = cluster([&refusal, &refusal, &[]]).await;
+            call(&client, method).await.unwrap_or_else(|error| panic!("{method}: {error}"));
+            assert_eq!(servers[2].calls(), method);
+        }
     }
     assert_eq!(outcome(&Options::default(), "Put", &[SICK]).await, (false, 1));
+}
+
+#[tokio::test]
+async fn write_that_has_met_wrong_data_after_its_commit_is_not_repeated() {
+    let (client, servers) = cluster([&[Reply::Fail(Code::Unknown, REFUSALS[3])], &[]]).await;
+    call(&client, "Put").await.unwrap_err();
+    assert_eq!(servers[1].calls(), "");
+}
+
+#[tokio::test]
+async fn call_fails_at_once_if_all_members_are_damaged_and_the_next_one_asks_them_again() {
+    let (client, servers) = cluster([&[DAMAGED; 9], &[DAMAGED], &[DAMAGED; 9]]).await;
+    assert_eq!(call(&client, "Range").await.unwrap_err().to_string(), REFUSALS[3]);
+    assert_eq!(Vec::from_iter(servers.iter().map(Server::calls)), ["Range"; 3]);
+    call(&client, "Put").await.unwrap();
+}
+
+#[tokio::test]
+async fn call_that_all_have_refused_waits_at_a_member_that_may_recover() {
+    let (client, servers) = cluster([&[DAMAGED; 9], &[Reply::CutOff], &[LEARNER; 9]]).await;
+    call(&client, "Put").await.unwrap();
+    assert_eq!(Vec::from_iter(servers.iter().map(Server::calls)), ["Put", "Put Put", "Put"]);
+}
+
+#[tokio::test]
+async fn call_ends_with_the_refusal_if_no_other_endpoint_comes_up() {
+    let closed = tokio::net::TcpSocket::new_v4().unwrap();
+    closed.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let damaged = Server::start(&[DAMAGED; 99]).await;
+    let client =
+        connect(Options::new([damaged.address.clone(), closed.local_addr().unwrap().to_string()])).await;
+    assert_eq!(call(&client, "Put").await.unwrap_err().to_string(), REFUSALS[3]);
+    assert!(damaged.calls().split(' ').count() < 10, "{}", damaged.calls());
 }
 
 #[tokio::test]

@@ -30,6 +30,32 @@ async fn malformed_response_is_reported_as_a_failed_attempt() {
 }
 
 #[tokio::test]
+async fn timeout_names_the_last_refusal() {
+    let (first, second) =
+        (Server::start(&[Reply::CutOff; 9]).await, Server::start(&[Reply::CutOff; 9]).await);
+    let (sender, reports) = std::sync::mpsc::channel();
+    let report = move |failed: &client::FailedAttempt<'_>| sender.send(failed.error.to_owned()).unwrap();
+    let options = Options {
+        on_failed_attempt: Some(Arc::new(report)),
+        ..Options::new([&first.address, &second.address])
+    };
+    let client = connect(options).await.clone().with_timeout(Some(std::time::Duration::from_secs(3)));
+    assert!(matches!(call(&client, "Put").await, Err(client::Error::Deadline)));
+    assert!(reports.try_iter().last().unwrap().contains("this member still cannot serve"));
+    assert_eq!((first.calls(), second.calls()), ("Put Put".into(), "Put".into()));
+}
+
+#[tokio::test]
+async fn streams_leave_a_member_that_refuses_them_after_their_headers() {
+    let late = [Reply::FailLate(proto::refusal::OTHERS_SERVE); 99];
+    let (sick, healthy) = (Server::start(&late).await, Server::start(&[]).await);
+    let options = Options::new([&sick.address, &healthy.address]);
+    connect(options.clone()).await.lease_keep_alive(1).next().await.unwrap().unwrap();
+    call(&*connect(options).await, "Watch").await.unwrap();
+    assert_eq!([sick.calls(), healthy.calls()], ["LeaseKeepAlive Watch"; 2]);
+}
+
+#[tokio::test]
 async fn write_waits_for_a_server_that_has_stopped_since_the_last_call() {
     // Connections to a socket that is bound, but does not listen, are refused.
     let bound = |address| {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use h2::server::SendResponse;
 use prost::Message;
 use proto::etcdserverpb::*;
+use proto::refusal;
 use tokio::net::{TcpListener, TcpStream};
 use tonic::{Code, Status};
 
@@ -17,6 +18,11 @@ pub enum Reply {
     /// Succeeds, and then closes the connection gracefully.
     SucceedAndClose,
     Fail(Code, &'static str),
+    /// Sends the headers of a stream, and then fails with the code Unavailable.
+    #[allow(dead_code, reason = "the tests of the proxy share this file")]
+    FailLate(&'static str),
+    /// Refuses a call that has an alternative, and never answers another.
+    CutOff,
     /// Succeeds with a message that does not decode.
     #[allow(dead_code, reason = "the tests of the proxy share this file")]
     Garble,
@@ -32,9 +38,9 @@ pub const OLD_REVISION: Reply =
 pub const BAD_TOKEN: Reply = Reply::Fail(Code::Unauthenticated, "etcdserver: invalid auth token");
 pub const NO_USER: Reply = Reply::Fail(Code::InvalidArgument, "etcdserver: user name is empty");
 pub const DENIED: Reply = Reply::Fail(Code::PermissionDenied, "etcdserver: permission denied");
-pub const LEARNER: Reply = Reply::Fail(Code::FailedPrecondition, "etcdserver: rpc not supported for learner");
-pub const SICK: Reply =
-    Reply::Fail(Code::Unavailable, "etcdserver: this member cannot serve now, but others can");
+pub const LEARNER: Reply = Reply::Fail(Code::FailedPrecondition, refusal::NOT_FOR_LEARNER);
+pub const SICK: Reply = Reply::Fail(Code::Unavailable, refusal::OTHERS_SERVE);
+pub const DAMAGED: Reply = Reply::Fail(Code::Unavailable, refusal::WRONG_DATA);
 pub const CANCELED: Reply = Reply::Fail(Code::Cancelled, "context canceled");
 
 /// Replies to the next requests, except for logins. Further requests succeed.
@@ -79,9 +85,10 @@ impl Server {
 pub async fn serve(socket: TcpStream, script: Arc<Mutex<Script>>) {
     let Ok(mut connection) = h2::server::handshake(socket).await else { return };
     // A dropped request would reset its stream.
-    let mut requests = Vec::new();
+    let (mut requests, mut unanswered) = (Vec::new(), Vec::new());
     while let Some(Ok((request, mut respond))) = connection.accept().await {
         let method = request.uri().path().rsplit('/').next().unwrap().to_owned();
+        let has_alternative = request.headers().contains_key(refusal::HAS_ALTERNATIVE);
         requests.push(request);
         let mut script = script.lock().unwrap();
         script.calls.push(method.clone());
@@ -95,6 +102,15 @@ pub async fn serve(socket: TcpStream, script: Arc<Mutex<Script>>) {
             Reply::Fail(code, text) => {
                 respond.send_response(Status::new(code, text).into_http(), true).unwrap();
             }
+            Reply::FailLate(text) => {
+                let mut trailers = http::HeaderMap::new();
+                Status::unavailable(text).add_header(&mut trailers).unwrap();
+                send_head(respond).send_trailers(trailers).unwrap();
+            }
+            Reply::CutOff if has_alternative => {
+                respond.send_response(Status::unavailable(refusal::STILL_CUT_OFF).into_http(), true).unwrap();
+            }
+            Reply::CutOff => unanswered.push(respond),
             Reply::Garble => send(vec![vec![0xff]], respond),
             Reply::Refuse => respond.send_reset(h2::Reason::REFUSED_STREAM),
             Reply::Crash => return,
@@ -116,9 +132,13 @@ fn succeed(method: &str, respond: SendResponse<Bytes>) {
     send(messages, respond);
 }
 
-fn send(messages: Vec<Vec<u8>>, mut respond: SendResponse<Bytes>) {
+fn send_head(mut respond: SendResponse<Bytes>) -> h2::SendStream<Bytes> {
     let head = http::Response::builder().header("content-type", "application/grpc").body(()).unwrap();
-    let mut stream = respond.send_response(head, false).unwrap();
+    respond.send_response(head, false).unwrap()
+}
+
+fn send(messages: Vec<Vec<u8>>, respond: SendResponse<Bytes>) {
+    let mut stream = send_head(respond);
     for message in messages {
         let prefix = [0, 0, 0, 0, u8::try_from(message.len()).unwrap()];
         stream.send_data([&prefix[..], &message].concat().into(), false).unwrap();

@@ -3,26 +3,22 @@
 //! Texts and codes are those of etcd. As in etcd, "too many requests", "not enough started members" and errors without
 //! a mapping have the code Unknown, on which clients rely.
 //!
-//! `client/src/error.rs` repeats the texts that the client recognizes.
+//! The texts of refusals are in [`proto::refusal`]. `client/src/error.rs` repeats the others that the client recognizes.
 
+use grpc::status::Referral;
 pub use grpc::status::{CANCELED, Code, DEADLINE, Status};
+use proto::refusal;
 
 macro_rules! statuses {
-    ($($name:ident = $code:ident $text:literal;)*) => {
-        $(#[doc = concat!("`", $text, "`")] pub const $name: Status = Status::from_static(Code::$code, $text);)*
+    ($($name:ident = $code:ident $text:expr;)*) => {
+        $(#[doc = concat!("`", stringify!($text), "`")] pub const $name: Status = Status::from_static(Code::$code, $text);)*
     };
 }
 
 /// This member is sick, and another one serves.
-pub const SICK: Status = Status::referring(
-    grpc::status::Referral::OthersServe,
-    "etcdserver: this member cannot serve now, but others can; the request was not executed, send it to another endpoint",
-);
+pub const SICK: Status = Status::referring(Referral::OthersServe, refusal::OTHERS_SERVE);
 /// This member knows that its data is wrong.
-pub const WRONG_DATA: Status = Status::referring(
-    grpc::status::Referral::OthersServe,
-    "etcdserver: this member cannot serve now, because its data is damaged; use another member if there is one, and run 'etcdctl diagnostic'",
-);
+pub const WRONG_DATA: Status = Status::referring(Referral::OthersServe, refusal::WRONG_DATA);
 
 statuses! {
     EMPTY_KEY = InvalidArgument "etcdserver: key is not provided";
@@ -70,7 +66,7 @@ statuses! {
     PERMISSION_NOT_GRANTED = FailedPrecondition "etcdserver: permission is not granted to the role";
     AUTH_NOT_ENABLED = FailedPrecondition "etcdserver: authentication is not enabled";
     NOT_LEADER = FailedPrecondition "etcdserver: not leader";
-    NOT_FOR_LEARNER = FailedPrecondition "etcdserver: rpc not supported for learner";
+    NOT_FOR_LEARNER = FailedPrecondition refusal::NOT_FOR_LEARNER;
     BAD_TRANSFEREE = FailedPrecondition "etcdserver: bad leader transferee";
     CLUSTER_VERSION_UNAVAILABLE = FailedPrecondition "etcdserver: cluster version not found during downgrade";
     DOWNGRADE_IN_PROCESS = FailedPrecondition "etcdserver: cluster has a downgrade job in progress";
@@ -88,7 +84,7 @@ statuses! {
     // Not in etcd, whose members do not judge their own data.
     SNAPSHOT_OF_SUSPECT = FailedPrecondition "etcdserver: the data of this member is damaged or disputed; save a snapshot of another member, or run 'etcdctl diagnostic'";
     // Not in etcd, which has no audit log.
-    AUDIT_BLOCKED = Unavailable "etcdserver: request refused because the audit log cannot be written";
+    AUDIT_BLOCKED = Unavailable refusal::AUDIT_BLOCKED;
     UNHEALTHY = Unavailable "etcdserver: unhealthy cluster";
     CORRUPT = DataLoss "etcdserver: corrupt cluster";
     WATCH_CANCELED = Canceled "etcdserver: watch canceled";
@@ -101,7 +97,6 @@ statuses! {
     TRANSFER_DECLINED = FailedPrecondition "etcdserver: the transferee declines to lead, because its disk stalls or its data is suspect; choose another member";
     TIMEOUT_TRANSFER = Unknown "etcdserver: request timed out, leader transfer took too long";
     PROPOSAL_DROPPED = Unknown "raft proposal dropped";
-    // The request was not proposed, so the client can safely send it to another member.
     // Not in etcd, which would panic.
     UNEXPECTED_RESULT = Internal "etcdserver: the request got a result of another kind; this is a bug, please report it";
     UNSUPPORTED_PASSWORD = Unknown "auth: authentication failed, password was given for no password user";

@@ -14,6 +14,7 @@ use node::steering::{Action, Call as Asked, Client as Library, Connection, can_m
 use node::{Ailment, Sickness};
 use proto::etcdserverpb as pb;
 use proto::methods::{Kind, Method};
+use proto::refusal;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
@@ -22,20 +23,13 @@ use super::{Call, Client, Remote, path_of};
 use crate::member::Member;
 
 /// Like [`status::SICK`], if no other member is known to serve.
-const CUT_OFF: Status = Status::referring(
-    Referral::Reconnect,
-    "etcdserver: this member cannot serve now; the request was not executed, send it to another endpoint",
-);
+const CUT_OFF: Status = Status::referring(Referral::Reconnect, refusal::CUT_OFF);
 /// Like [`CUT_OFF`], for streams, during a start, and after [`BALANCER_TIME`].
-const STILL_CUT_OFF: Status = Status::referring(
-    Referral::KeepConnection,
-    "etcdserver: this member still cannot serve; the request was not executed, send it to another endpoint",
-);
+const STILL_CUT_OFF: Status = Status::referring(Referral::KeepConnection, refusal::STILL_CUT_OFF);
 /// A load balancer needs about this long to notice a fault. If the quorum is lost, it then has no ready member. A client
 /// that gave up its connection would lose its serializable reads, and return up to two minutes late.
 const BALANCER_TIME: Duration = Duration::from_millis(5500);
-/// etcd's Go client repeats even a write after exactly this text.
-const NO_CONNECTION: Status = Status::from_static(Code::Unavailable, "there is no connection available");
+const NO_CONNECTION: Status = Status::from_static(Code::Unavailable, refusal::NO_CONNECTION);
 /// Refusals after which a Go client is taken to have no better endpoint. Round robin may pick the same one again.
 const GO_REFUSALS_MAX: u8 = 8;
 /// Election timeouts of sickness after which a stream moves. A watch that requires a leader would end soon after.
@@ -54,7 +48,7 @@ fn library_of(head: &Head, uses_gateway: bool) -> Library {
             Library::Go
         }
         Some(name) if name.starts_with("grpc-java") => Library::Java,
-        _ if head.fields.contains_key("balsa-has-alternative") => Library::WithAlternative,
+        _ if head.fields.contains_key(refusal::HAS_ALTERNATIVE) => Library::WithAlternative,
         _ => Library::Other,
     }
 }
@@ -224,8 +218,7 @@ pub fn refer_unreadable(call: &Call, failure: Status) -> Status {
     }
     // A member with damage of its own probably has this value.
     let referral = if member.has_intact_peer() { Referral::OthersServe } else { Referral::KeepConnection };
-    // Balsa's client recognizes a referral by its first words.
-    let message = format!("etcdserver: this member cannot serve now, because {failure}");
+    let message = format!("{}{failure}", refusal::UNREADABLE);
     Status { referral: Some(referral), ..Status::new(Code::Unavailable, message) }
 }
 
@@ -402,14 +395,15 @@ pub fn refuse_renewal(call: &Call, renewal: Renewal) -> Option<Status> {
     Some(referral(member, sickness, library, asked))
 }
 
-/// Returns a channel with the error for a stream of a member whose data is wrong. It is cheaper to poll with each message
-/// than the state that all streams share.
+/// Returns a channel with the error for a stream of a member that stops, or whose data is wrong. It is cheaper to poll with
+/// each message than the state that all streams share.
 pub fn eviction(call: &Call) -> oneshot::Receiver<Status> {
     let (member, (mut sender, receiver)) = (call.member.clone(), oneshot::channel());
     tokio::spawn(async move {
         let status = tokio::select! {
             () = sender.closed() => return,
             () = member.wait_wrong() => status::WRONG_DATA,
+            () = member.wait_stopping() => status::STOPPED,
         };
         let _ = sender.send(status);
     });

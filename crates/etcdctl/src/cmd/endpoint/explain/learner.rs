@@ -6,11 +6,11 @@ use diagnosis::collect::data_health;
 use diagnosis::members::reason;
 use load::health::{Data, DataState};
 use proto::etcdserverpb::{HashKvRequest, MemberListRequest, StatusRequest};
+use proto::refusal::NOT_FOR_LEARNER;
 use serde_json::{Value, json};
 
 use super::read::Problem;
 
-const NOT_FOR_LEARNER: &str = "rpc not supported for learner";
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL: Duration = Duration::from_millis(100);
 
@@ -73,7 +73,7 @@ pub async fn wait_comparable(client: &Client, endpoint: &str, revision: i64) -> 
         && error.kind() != ErrorKind::FutureRevision
     {
         // The client may retry the refusal of Go etcd 3.5 until it times out. Only Balsa has the health page.
-        let is_unsupported = reason(&error).contains(NOT_FOR_LEARNER)
+        let is_unsupported = error.to_string().contains(NOT_FOR_LEARNER)
             || (error.kind() == ErrorKind::Timeout && data_health(client).await.is_none());
         if is_unsupported {
             return Ok(false);
