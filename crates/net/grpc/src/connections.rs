@@ -160,6 +160,11 @@ impl ConnectionTracker {
         open.by_id.values().for_each(|state| state.notify(Notice::Shutdown));
     }
 
+    /// Returns whether any connection has made progress with a transfer within this time.
+    pub(crate) fn has_transfer_within(&self, time: Duration) -> bool {
+        self.open.lock().by_id.values().any(|state| state.memory.transfer_age() < time)
+    }
+
     /// Asks several idle connections to close, so that a burst of new connections does not have to wait. While
     /// connections that never made a request are still closing, no connection that has made one is asked.
     fn close_idle(&self) {

@@ -23,6 +23,7 @@ use super::bandwidth_ping::BandwidthPings;
 use super::connections::{ConnectionHandle, Limits, Notice, STALL_TIMEOUT_MIN};
 use super::keepalive::{Action, Keepalive};
 use super::listener::Client;
+use super::message_ends::MessageEnds;
 use super::refusals::{self, Limit};
 use super::request_body::{BodySender, ReleasedCapacity, RequestBody};
 use super::response_body::{Body, Chunks, StreamResponse, StreamResponseFuture};
@@ -96,6 +97,12 @@ struct OpenStream {
     unread_bytes: usize,
     /// When the body was last blocked.
     blocked_at: Option<Instant>,
+    /// Whether the client has sent nothing but the headers of an unfinished request.
+    is_silent: bool,
+    /// The headers of a stream of messages, which wait for the first message as in gRPC for Go.
+    unsent_headers: Option<&'static [u8]>,
+    /// Set for a stream of messages.
+    message_ends: Option<MessageEnds>,
 }
 
 /// Serves a connection until it is closed or, after a shutdown was requested, its last stream has ended.
@@ -304,6 +311,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
             None => {
                 let (sender, body) = RequestBody::channel(stream, self.released_capacity.clone());
                 open.body_sender = Some(sender);
+                open.is_silent = true;
                 body
             }
         };
@@ -314,8 +322,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
 
     fn push_data(&mut self, stream: StreamId, bytes: Bytes, end: bool) {
         let len = bytes.len();
-        let sender = self.streams.get(&stream).and_then(|open| open.body_sender.as_ref());
-        if !sender.is_some_and(|sender| sender.push(bytes, end)) {
+        let is_taken = self.streams.get_mut(&stream).is_some_and(|open| {
+            open.is_silent = false;
+            open.body_sender.as_ref().is_some_and(|sender| sender.push(bytes, end))
+        });
+        if !is_taken {
             // The handler has dropped the body.
             self.connection.release(stream, len);
         }
@@ -378,12 +389,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
     fn send_response(&mut self, stream: StreamId, response: StreamResponse) {
         let trailers = match response {
             StreamResponse::Body(body) => {
-                self.connection.send_headers(stream, header_blocks::response_headers());
-                return self.send_body(stream, body);
+                return self.send_messages(stream, header_blocks::response_headers(), body);
             }
             StreamResponse::CompressibleBody(body) => {
-                self.connection.send_headers(stream, header_blocks::gzip_response_headers());
-                return self.send_body(stream, body);
+                return self.send_messages(stream, header_blocks::gzip_response_headers(), body);
             }
             StreamResponse::Http(response) => {
                 let (head, body) = response.into_parts();
@@ -424,6 +433,22 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
         }
         self.connection.reset(stream, Reason::RefusedStream);
         self.streams.remove(&stream);
+    }
+
+    /// Begins a gRPC response with messages.
+    fn send_messages(&mut self, stream: StreamId, headers: &'static [u8], body: Body) {
+        let mut headers = Some(headers);
+        if matches!(body, Body::Stream(_))
+            && let Some(open) = self.streams.get_mut(&stream)
+        {
+            open.message_ends = Some(MessageEnds::default());
+            // A silent client may wait for the headers before it sends its first request.
+            open.unsent_headers = headers.take_if(|_| !open.is_silent);
+        }
+        if let Some(headers) = headers {
+            self.connection.send_headers(stream, headers);
+        }
+        self.send_body(stream, body);
     }
 
     /// Sends as much of a body as the flow control window permits.
@@ -479,15 +504,30 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
 
     /// Sends a frame of a response body. Returns false after the last one.
     fn send_frame(&mut self, stream: StreamId, frame: Option<Frame>) -> bool {
+        let Some(open) = self.streams.get_mut(&stream) else { return false };
         let trailers = match frame.map(Frame::into_data) {
-            Some(Ok(bytes)) => {
-                self.connection.send_data(stream, bytes);
+            Some(Ok(mut bytes)) => {
+                if let Some(headers) = open.unsent_headers.take() {
+                    self.connection.send_headers(stream, headers);
+                }
+                while !bytes.is_empty() {
+                    let len = open.message_ends.as_mut().map_or(bytes.len(), |ends| ends.advance(&bytes));
+                    self.connection.send_data(stream, bytes.split_to(len));
+                }
                 return true;
             }
             Some(Err(frame)) => frame.into_trailers().unwrap_or_default(),
             None => HeaderMap::new(),
         };
-        self.connection.send_trailers(stream, header_blocks::trailers(&trailers));
+        let block = match open.unsent_headers {
+            Some(_) => header_blocks::grpc_headers(StatusCode::OK, &trailers),
+            None => header_blocks::trailers(&trailers),
+        };
+        self.connection.send_trailers(stream, block);
+        if open.message_ends.is_some() {
+            // As in gRPC for Go, the stream also ends for a client that has not closed its side.
+            self.connection.reset(stream, Reason::NoError);
+        }
         self.streams.remove(&stream);
         false
     }

@@ -57,7 +57,8 @@ pub fn http_headers(status: StatusCode, fields: &HeaderMap) -> Bytes {
     out.freeze()
 }
 
-fn grpc_headers(http: StatusCode, fields: &HeaderMap) -> Bytes {
+/// Encodes the headers of a gRPC response with further fields.
+pub fn grpc_headers(http: StatusCode, fields: &HeaderMap) -> Bytes {
     let mut out = BytesMut::new();
     put_status(&mut out, http.as_u16());
     put_literal(&mut out, b"content-type", b"application/grpc");

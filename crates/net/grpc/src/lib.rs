@@ -18,6 +18,7 @@ mod keepalive;
 mod linger;
 pub mod listener;
 pub mod memory;
+mod message_ends;
 pub mod page;
 mod read_ahead;
 pub mod refusals;

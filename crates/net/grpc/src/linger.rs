@@ -9,6 +9,8 @@ use super::connections::ConnectionHandle;
 
 /// Time for the client to close its side.
 const TIMEOUT: Duration = Duration::from_secs(30);
+/// Time for the end of a download to reach its client, even if the server is in a hurry.
+const DELIVERY_TIME: Duration = Duration::from_secs(1);
 /// Maximum input that is discarded: the window of an HTTP/2 connection.
 const INPUT_BYTES_MAX: u64 = 4 << 20;
 
@@ -21,10 +23,14 @@ pub async fn close(mut socket: impl AsyncRead + AsyncWrite + Unpin, handle: &Con
         let _ = socket.shutdown().await;
         tokio::io::copy(&mut socket.take(INPUT_BYTES_MAX), &mut tokio::io::sink()).await
     };
+    let give_up = async {
+        handle.close_requested().await;
+        tokio::time::sleep(DELIVERY_TIME.saturating_sub(handle.memory().transfer_age())).await;
+    };
     tokio::select! {
         biased;
         _ = tokio::time::timeout(TIMEOUT, drain) => {}
-        () = handle.close_requested() => {}
+        () = give_up => {}
     }
 }
 

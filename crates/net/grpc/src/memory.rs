@@ -303,6 +303,14 @@ impl Account {
         self.0.socket.add(bytes, &self.0.budget);
     }
 
+    /// Returns the time since the socket last made progress with a transfer.
+    pub(crate) fn transfer_age(&self) -> Duration {
+        match self.0.socket.at_ms.load(Relaxed) {
+            0 => Duration::MAX,
+            at_ms => Duration::from_millis(self.0.budget.now_ms().saturating_sub(at_ms)),
+        }
+    }
+
     /// Reports the memory that incomplete requests and unread responses take.
     pub(crate) fn set_measured(&self, bytes: usize) {
         let Usage { budget, reserved_bytes, unreserved_bytes, socket, .. } = &*self.0;

@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 
 use crate::MessageCounter;
 use crate::memory::Reservation;
-use crate::status::Status;
+use crate::status::{Code, Status};
 
 /// Target size of a chunk, unless it contains a large record: two HTTP/2 frames of the default size.
 const CHUNK_BYTES: usize = 32 * 1024;
@@ -221,6 +221,11 @@ impl Message {
         Message::Framed(out.into())
     }
 
+    /// Returns no message. A stream sends its headers then, which otherwise wait for its first message.
+    pub fn none() -> Message {
+        Message::Batch(Batch::default())
+    }
+
     /// Keeps `memory` reserved until this message has been sent.
     #[inline]
     #[must_use]
@@ -252,7 +257,7 @@ impl Message {
 }
 
 /// Size of a gRPC frame header.
-const FRAME_HEADER_BYTES: usize = 5;
+pub(crate) const FRAME_HEADER_BYTES: usize = 5;
 
 /// Writes the tag and length of a record: field 2, wire type 2.
 fn put_record_header(out: &mut impl BufMut, len: usize) {
@@ -646,6 +651,7 @@ impl Chunks for Stream {
                 return Poll::Ready(Chunk::End);
             }
             match std::task::ready!(self.source.poll(cx)) {
+                Some(Ok(message)) if message.count() == 0 => return Poll::Ready(Chunk::Data(Bytes::new())),
                 Some(Ok(message)) => {
                     self.stats.count_sent(message.count(), message.encoded_len());
                     self.current = Some(Unary::new(message, false));
@@ -712,14 +718,12 @@ impl http_body::Body for Body {
     }
 }
 
-/// Returns the trailers of a successful call.
+/// Returns the trailers of a successful call. gRPC for Go sends the empty `grpc-message` too, and eetcd waits for it.
 pub fn ok_trailers() -> HeaderMap {
-    let mut map = HeaderMap::with_capacity(1);
-    map.insert("grpc-status", HeaderValue::from_static("0"));
-    map
+    status_trailers(&Status::from_static(Code::Ok, ""))
 }
 
-/// Returns the trailers of a failed call: `grpc-status` and `grpc-message`.
+/// Returns the trailers of a call: `grpc-status` and `grpc-message`.
 pub fn status_trailers(status: &Status) -> HeaderMap {
     let mut map = HeaderMap::with_capacity(2);
     map.insert("grpc-status", HeaderValue::from(status.code as u16));

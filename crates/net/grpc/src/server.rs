@@ -29,6 +29,8 @@ const RESERVE_CONNECTIONS: usize = 8;
 const RESERVE_BYTES: usize = 32 << 20;
 /// Time for open connections to complete their requests after a shutdown was requested.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+/// That time while a download such as a snapshot advances. It is what Go etcd gives all requests by default.
+const TRANSFER_DRAIN_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// Time for blocking tasks of an event loop to complete after its last connection was closed.
 const BLOCKING_TASKS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -199,6 +201,13 @@ impl Server {
         Intake { loops: self.loops.clone(), tracker: self.tracker.clone(), service }
     }
 
+    /// Like [`Server::join`], without blocking the calling thread.
+    pub async fn wait_ended(&self) {
+        while !self.threads.iter().all(std::thread::JoinHandle::is_finished) {
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+    }
+
     /// Waits until all event loops have ended.
     pub fn join(self) {
         for thread in self.threads {
@@ -247,8 +256,12 @@ async fn run_event_loop(
         connections.fetch_sub(1, Ordering::Relaxed);
     }
     tracker.stop();
-    let deadline = tokio::time::Instant::now() + DRAIN_TIMEOUT;
-    while connections.load(Ordering::Relaxed) > 0 && tokio::time::Instant::now() < deadline {
+    let start = tokio::time::Instant::now();
+    let has_time = || {
+        start.elapsed() < DRAIN_TIMEOUT
+            || start.elapsed() < TRANSFER_DRAIN_TIMEOUT && tracker.has_transfer_within(DRAIN_TIMEOUT)
+    };
+    while connections.load(Ordering::Relaxed) > 0 && has_time() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }

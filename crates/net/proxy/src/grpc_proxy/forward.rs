@@ -197,6 +197,8 @@ fn respond(call: Call, opened: Result<Stream, Status>) -> StreamResponse {
         Ok(stream) => stream,
         Err(status) => return call.fail(status),
     };
+    // The member has sent its headers, perhaps long before the first leader.
+    let headers = matches!(stream.source, Source::Observer(_)).then(|| Ok(Message::none()));
     let messages = futures_util::stream::unfold((call, stream), |(mut call, mut stream)| async move {
         let next = call.in_time(stream.next()).await.transpose();
         let next = next.map(|bytes| call.proxy.namespace.response(call.method, bytes?).map(Message::Encoded));
@@ -207,6 +209,6 @@ fn respond(call: Call, opened: Result<Stream, Status>) -> StreamResponse {
         }
         Some((next?, (call, stream)))
     });
-    let mut messages = Box::pin(messages);
+    let mut messages = Box::pin(futures_util::stream::iter(headers).chain(messages));
     StreamResponse::Body(Body::from_poll_fn(move |cx| messages.poll_next_unpin(cx), Arc::new(())))
 }
