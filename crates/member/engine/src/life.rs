@@ -193,10 +193,17 @@ impl Life {
             }
             end
         };
-        tokio::select! {
+        let end = tokio::select! {
             end = ending => end,
             fatal = failure.wait() => End::Failed(fatal),
+        };
+        if end == End::Stopped {
+            // The listeners and the rounds of reads need this thread, which `Life::stop` blocks.
+            self.stop.send_replace(true);
+            stop_clients.send_replace(true);
+            self.client_server.wait_ended().await;
         }
+        end
     }
 
     /// Serves peers and metrics, publishes this member to the cluster, then serves clients.

@@ -86,6 +86,8 @@ pub async fn observe(call: Call, request: electionpb::LeaderRequest, sink: Sink)
         let changes =
             |key, end| [WatchSpec { key, end, start_revision: revision + 1, ..WatchSpec::default() }];
         let Some(leader) = found else {
+            // The client may wait for the headers before it campaigns.
+            send_and_wait(&sink, Message::none()).await?;
             client.wait_for_change(changes(prefix.clone(), claim::prefix_end(&prefix))).await?;
             continue;
         };

@@ -8,6 +8,7 @@ use engine::{AuthInfo, Field};
 use mvcc::KvReader;
 use mvcc::watch::{Kind, WatchOutput, WatchSpec};
 use proto::etcdserverpb as pb;
+use proto::methods::Method;
 use proto::mvccpb::KeyValue;
 use store::Session;
 
@@ -20,10 +21,13 @@ const SESSION_TTL: i64 = 60;
 
 /// Converts an error as in etcd, where these services use a client whose errors have the code Unknown. Only
 /// cancellation and deadlines keep their codes.
-fn from_client(status: Status) -> Status {
+///
+/// A stop of etcd closes the connection of a call that waits. Clients repeat the call elsewhere only after that code,
+/// Unavailable, so a call that `waits` keeps it too.
+fn from_client(status: Status, waits: bool) -> Status {
     match status.code {
         Code::Canceled | Code::DeadlineExceeded => status,
-        _ if status.referral.is_some() => status,
+        _ if status.referral.is_some() || waits && status == status::STOPPED => status,
         _ => Status { code: Code::Unknown, ..status },
     }
 }
@@ -36,9 +40,11 @@ where
     W: Future<Output = Result<A, Status>> + Send + 'static,
 {
     |call, request| {
+        let method = Method::of_path(super::path_of(&call.head));
+        let waits = matches!(method, Some(Method::Lock | Method::ElectionCampaign));
         let (member, work) = (call.member.clone(), handler(call, request));
         Box::pin(async move {
-            let response = work.await.map_err(from_client)?;
+            let response = work.await.map_err(|status| from_client(status, waits))?;
             // The call may have waited for hours.
             if member.database().is_wrong() {
                 Err(Status::unknown(status::WRONG_DATA.message))
@@ -60,7 +66,7 @@ where
 {
     |call, request, sink| {
         let work = handler(call, request, sink);
-        Box::pin(async { work.await.map_err(from_client) })
+        Box::pin(async { work.await.map_err(|status| from_client(status, true)) })
     }
 }
 

@@ -113,7 +113,6 @@ async fn handle_requests(
     tokio::select! {
         ended = read_requests(&call, messages, &sender, audited.as_deref(), spans.as_deref()) => ended.inspect_err(|status| super::log_receive_error(&call.member, status, "watch")),
         () = request_progress(&call.member, &sender) => Ok(()),
-        () = call.member.wait_stopping() => Err(status::STOPPED),
     }
 }
 

@@ -122,6 +122,7 @@ async fn start_call(
     let response = match method {
         // A client that has left must not get the lock.
         Method::Lock | Method::ElectionCampaign => unless_ended(&input_end, call).await?,
+        _ if is_write(method) => unless_abandoned(member, &input_end, call).await?,
         _ => call.await,
     };
     let response = match response {
@@ -144,6 +145,39 @@ async fn unless_ended<T>(input_end: &InputEnd, work: impl Future<Output = T>) ->
         result = work => Ok(result),
         () = input_end.wait() => Err(status::CANCELED),
     }
+}
+
+/// Runs a write until its client has closed the sending side and there is no leader. A client such as `nc` still waits for
+/// the response then. But one that has left may write elsewhere, and the next leader would overwrite that.
+async fn unless_abandoned<T>(
+    member: &Member,
+    input_end: &InputEnd,
+    write: impl Future<Output = T>,
+) -> Result<T, Status> {
+    let abandoned = async {
+        input_end.wait().await;
+        // The member owns the sender, so the wait cannot fail.
+        let _ = member.leadership().subscribe().wait_for(|soft| soft.leader.is_none()).await;
+    };
+    tokio::select! {
+        biased;
+        result = write => Ok(result),
+        () = abandoned => Err(status::CANCELED),
+    }
+}
+
+/// Returns whether a method may propose a change. The others include all that a member answers without a leader.
+fn is_write(method: Method) -> bool {
+    let is_local = matches!(
+        method,
+        Method::KvRange
+            | Method::ClusterMemberList
+            | Method::MaintenanceStatus
+            | Method::MaintenanceDefragment
+            | Method::MaintenanceHash
+            | Method::MaintenanceHashKv
+    );
+    method.info().kind == Kind::Unary && !is_local
 }
 
 /// Waits for a reason to end a stream early: a later request is refused, or the client of an endless stream has left.
