@@ -14,3 +14,4 @@ mod metrics;
 mod permissions;
 mod random;
 mod start_combinations;
+mod wire;

@@ -107,7 +107,17 @@ impl Connection {
         tokio::time::timeout(RESPONSE_TIMEOUT, exchange).await.ok()?.ok()
     }
 
-    async fn send(
+    /// Begins a gRPC call with its first request, and keeps the sending side open.
+    pub async fn open_stream(
+        &self,
+        path: &str,
+        token: Option<&str>,
+        message: &[u8],
+    ) -> (Requests, ResponseStream) {
+        self.send_grpc(path, token, message, false).await.expect("sent")
+    }
+
+    pub async fn send(
         &self,
         path: &str,
         token: Option<&str>,
@@ -118,6 +128,16 @@ impl Connection {
             let call = gateway::Call::send(self.port, method, token, message).await;
             return Ok(ResponseStream(Source::Gateway(Box::new(call))));
         }
+        Ok(self.send_grpc(path, token, message, true).await?.1)
+    }
+
+    async fn send_grpc(
+        &self,
+        path: &str,
+        token: Option<&str>,
+        message: &[u8],
+        is_last: bool,
+    ) -> Result<(Requests, ResponseStream), h2::Error> {
         let url = format!("http://127.0.0.1:{}{path}", self.port);
         let mut request =
             Request::post(url).header("content-type", "application/grpc").header("te", "trailers");
@@ -127,15 +147,25 @@ impl Connection {
         if self.transport == Transport::GrpcOfGo {
             request = request.header("user-agent", "grpc-go/1.82.1").header("client-api-version", "3.7");
         }
+        let mut sender = self.sender.clone().ready().await?;
+        let (head, body) = sender.send_request(request.body(()).expect("a request"), false)?;
+        let mut requests = Requests(body);
+        requests.send(message, is_last)?;
+        let call = GrpcCall { head: Some(head), body: None, received: BytesMut::new(), end: None };
+        Ok((requests, ResponseStream(Source::Grpc(call))))
+    }
+}
+
+/// The sending side of a call.
+pub struct Requests(h2::SendStream<Bytes>);
+
+impl Requests {
+    pub fn send(&mut self, message: &[u8], is_last: bool) -> Result<(), h2::Error> {
         let mut framed = BytesMut::with_capacity(5 + message.len());
         framed.put_u8(0);
         framed.put_u32(u32::try_from(message.len()).expect("short"));
         framed.put_slice(message);
-        let mut sender = self.sender.clone().ready().await?;
-        let (head, mut body) = sender.send_request(request.body(()).expect("a request"), false)?;
-        body.send_data(framed.freeze(), true)?;
-        let call = GrpcCall { head: Some(head), body: None, received: BytesMut::new(), end: None };
-        Ok(ResponseStream(Source::Grpc(call)))
+        self.0.send_data(framed.freeze(), is_last)
     }
 }
 
@@ -159,7 +189,8 @@ impl ResponseStream {
         tokio::time::timeout(Duration::from_millis(200), self.receive()).await.is_err()
     }
 
-    async fn receive(&mut self) -> Result<Result<Bytes, CallStatus>, h2::Error> {
+    /// Returns the next response, or the result of the call. Fails if the connection or the stream is closed.
+    pub async fn receive(&mut self) -> Result<Result<Bytes, CallStatus>, h2::Error> {
         match &mut self.0 {
             Source::Grpc(call) => call.receive().await,
             Source::Gateway(call) => Ok(call.receive().await),

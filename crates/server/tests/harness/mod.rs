@@ -10,6 +10,8 @@ pub mod http;
 pub mod latency_probe;
 pub mod load;
 pub mod name_server;
+pub mod proxy;
+pub mod recording;
 pub mod replace;
 pub mod server;
 pub mod small_disk;

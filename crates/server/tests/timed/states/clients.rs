@@ -16,12 +16,15 @@ use proto::etcdserverpb as pb;
 use proto::methods::Method;
 use serde_json::{Value, json};
 
-use super::table::{Cell, Table};
+use super::tools::{self, Tools};
 use crate::harness::grpc::{Connection, ResponseStream, Transport};
+use crate::harness::recording::{Cell, Table};
 use crate::harness::{WAIT_MAX, gateway};
 
 pub const LEASE: i64 = 7;
 pub const PASSWORD: &str = "secret";
+/// The key that all commands of etcdctl read.
+pub const KEY: &str = "present";
 const PAGES: [&str; 4] = ["/version", "/health", "/livez", "/readyz"];
 /// These times lie well below and above the timeouts of a server. That of a request is 7 s, and a read may wait for the
 /// previous one first.
@@ -33,6 +36,15 @@ struct Call {
     method: Method,
     body: Value,
 }
+
+/// The name of a request, the arguments of etcdctl for it, and what that prints if it succeeds.
+const COMMANDS: [(&str, &[&str], &str); 5] = [
+    ("put", &["put", "k", "v"], "OK"),
+    ("get", &["get", KEY], KEY),
+    ("watch", &["watch", KEY, "--rev=1"], KEY),
+    ("renewal", &["lease", "keep-alive", "--once", "7"], "keepalived"),
+    ("member list", &["member", "list"], "started"),
+];
 
 fn calls() -> [Call; 8] {
     let call = |name, method, body| Call { name, method, body };
@@ -78,19 +90,29 @@ impl Clients {
     }
 
     /// Sends all requests at the same time.
-    pub async fn ask_all(mut self, state: &str) -> Table {
+    pub async fn ask_all(mut self, state: &str, tools: &Tools) -> Table {
         let old_http = std::mem::take(&mut self.old_http);
         let calls = calls();
         let mut cells = Vec::new();
         let mut add = |request: &str, client: &str, result| {
-            let cell = Cell { state: state.into(), request: request.into(), client: client.into() };
+            let cell = Cell::new(state, request, client);
             cells.push(describe(result).map(|result| (cell, result)));
         };
 
         for call in &calls {
             add(call.name, "grpc-old", self.ask_grpc(&self.old_grpc, call).boxed_local());
-            add(call.name, "grpc-new", self.ask_anew(Transport::Grpc, call).boxed_local());
-            add(call.name, "go", self.ask_anew(Transport::GrpcOfGo, call).boxed_local());
+            add(call.name, "grpc-new", self.ask_anew(self.port, Transport::Grpc, call).boxed_local());
+            add(call.name, "go", self.ask_anew(self.port, Transport::GrpcOfGo, call).boxed_local());
+            // The status is that of whichever member the proxy has chosen.
+            for port in tools.proxy_ports().filter(|_| call.method != Method::MaintenanceStatus) {
+                add(call.name, tools::PROXY, self.ask_anew(port, Transport::Grpc, call).boxed_local());
+            }
+        }
+        for (name, args, success) in COMMANDS {
+            for _ in 0..tools.copies {
+                let ask = async move { Some(tools.etcdctl(args).prints(success, 1).await) };
+                add(name, tools::ETCDCTL, ask.boxed_local());
+            }
         }
 
         let posts = calls.iter().map(|call| {
@@ -105,11 +127,11 @@ impl Clients {
             add(name, "http-old", ask_http(Some(old), request.clone()).boxed_local());
             add(name, "http-new", ask_http(http::connect(self.port, WAIT_MAX).ok(), request).boxed_local());
         }
-        join_all(cells).await.into_iter().collect()
+        tools::summarize(join_all(cells).await)
     }
 
-    async fn ask_anew(&self, transport: Transport, call: &Call) -> Option<String> {
-        let connection = Connection::try_open(self.port, transport).await?;
+    async fn ask_anew(&self, port: u16, transport: Transport, call: &Call) -> Option<String> {
+        let connection = Connection::try_open(port, transport).await?;
         loop {
             let result = self.ask_grpc(&connection, call).await?;
             let is_referral = ["there is no connection available", "send it to another endpoint"]
@@ -141,14 +163,21 @@ impl Clients {
 
 async fn ask_http(socket: Option<TcpStream>, request: Vec<u8>) -> Option<String> {
     let mut socket = socket?;
-    let exchange = move || {
-        socket.write_all(&request)?;
-        Response::read_until(socket, |body| body.ends_with(b"\n"))
+    socket.write_all(&request).ok()?;
+    read_http(socket, 1).await
+}
+
+/// Describes a response by its line with this number, or by its last one.
+pub async fn read_http(socket: TcpStream, lines: usize) -> Option<String> {
+    let has_lines = move |body: &[u8]| {
+        body.ends_with(b"\n") && body.split_inclusive(|byte| *byte == b'\n').count() >= lines
     };
-    let response = tokio::task::spawn_blocking(exchange).await.expect("no panic").ok()?;
+    let read = move || Response::read_until(socket, has_lines);
+    let response = tokio::task::spawn_blocking(read).await.expect("no panic").ok()?;
 
     let status = response.status;
-    let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+    let last_line = response.body.split_inclusive(|byte| *byte == b'\n').next_back().unwrap_or_default();
+    let body: Value = serde_json::from_slice(last_line).unwrap_or_default();
     // A stream wraps each message.
     let message = body.get("result").or(body.get("error")).unwrap_or(&body);
     Some(if let Some(text) = message["message"].as_str() {

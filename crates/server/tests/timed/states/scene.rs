@@ -3,19 +3,22 @@
 use std::fs::File;
 use std::net::TcpStream;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use cluster::http::Request;
 use serde_json::{Value, json};
 
-use super::clients::{Clients, LEASE, PASSWORD};
-use super::table::Table;
+use super::clients::{Clients, KEY, LEASE, PASSWORD};
+use super::tools::Tools;
+use super::waiting::{HOLDER, Waiting, base64};
 use crate::harness::cluster::Cluster;
+use crate::harness::recording::Table;
 use crate::harness::server::eventually;
 use crate::harness::{http_get, or_fail};
 
 /// After this time, no timer of either server changes how a state looks.
 const SETTLING_TIME: Duration = Duration::from_secs(10);
+const LONG_CUT_TIME: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum State {
@@ -25,28 +28,58 @@ pub enum State {
     StartingAlone,
     NoQuorum,
     CutOff,
+    /// It has been cut off for [`LONG_CUT_TIME`].
+    LongCutOff,
+    /// All members were cut off from each other, and it has just learned of the next leader.
+    QuorumBack,
     Learner,
     Removed,
-    /// It has got SIGTERM, while a watch is open.
+    /// A follower has got SIGTERM, while a watch is open.
     Stopping,
+    StoppingLeader,
     NoSpace,
     Corrupt,
 }
 
-pub const STATES: [State; 9] = {
+/// Those that take longest come first.
+pub const STATES: [State; 12] = {
     use State::*;
-    [Starting, StartingAlone, NoQuorum, CutOff, Learner, Removed, Stopping, NoSpace, Corrupt]
+    [
+        LongCutOff,
+        QuorumBack,
+        Starting,
+        StartingAlone,
+        NoQuorum,
+        CutOff,
+        Stopping,
+        StoppingLeader,
+        Learner,
+        Removed,
+        NoSpace,
+        Corrupt,
+    ]
 };
 
+/// The clients of a scene.
+pub struct Audience {
+    /// The affected member.
+    at: usize,
+    clients: Clients,
+    tools: Tools,
+    /// Set for the states that a waiting call lives through.
+    waiting: Option<Waiting>,
+}
+
 pub struct Scene {
+    state: State,
     cluster: Cluster,
-    token: String,
+    pub token: String,
     /// Keeps a starting member from opening its database.
     database_lock: Option<File>,
 }
 
 impl Scene {
-    pub fn start(server: &Path) -> Scene {
+    pub fn start(server: &Path, state: State) -> Scene {
         let mut cluster = Cluster::prepare(
             &[server; 3],
             &["--bcrypt-cost=4", "--unsafe-no-fsync", "--strict-reconfig-check=false"],
@@ -61,9 +94,10 @@ impl Scene {
         }
         or_fail(cluster.start_all());
 
-        let mut scene = Scene { cluster, token: String::new(), database_lock: None };
+        let mut scene = Scene { state, cluster, token: String::new(), database_lock: None };
         let root = json!({"name": "root", "password": PASSWORD});
         scene.post(0, "lease/grant", &json!({"ID": LEASE, "TTL": 3600}));
+        scene.post(0, "kv/put", &json!({"key": base64(KEY)}));
         scene.post(0, "auth/user/add", &root);
         scene.post(0, "auth/user/grant", &json!({"user": "root", "role": "root"}));
         scene.post(0, "auth/enable", &json!({}));
@@ -71,26 +105,83 @@ impl Scene {
         scene
     }
 
+    pub fn name(&self) -> String {
+        format!("{:?}", self.state)
+    }
+
     /// Connects the clients to a member, and then lets the state begin.
-    pub async fn stage(&mut self, state: State) -> Clients {
-        let at = if state == State::Learner { self.add_learner() } else { self.cluster.follower() };
-        let clients = Clients::connect(self.cluster.members[at].ports.client, &self.token).await;
-        self.enter(state, at);
-        clients
+    pub async fn stage(&mut self) -> Audience {
+        let at = match self.state {
+            State::Learner => self.add_learner(),
+            State::StoppingLeader => self.cluster.leader(),
+            _ => self.cluster.follower(),
+        };
+        let mut endpoints = self.cluster.endpoints();
+        endpoints.swap(0, at);
+        let tools = Tools::start(&self.cluster.members[at].program, &endpoints);
+
+        let port = self.cluster.members[at].ports.client;
+        let clients = Clients::connect(port, &self.token).await;
+        let waiting = match self.state {
+            State::LongCutOff | State::QuorumBack | State::Stopping | State::StoppingLeader => {
+                Some(Waiting::begin(self, port, &tools).await)
+            }
+            _ => None,
+        };
+        self.enter(at);
+        Audience { at, clients, tools, waiting }
     }
 
-    pub async fn observe(self, state: State, clients: Clients) -> Table {
-        if state != State::Stopping {
-            tokio::time::sleep(SETTLING_TIME).await;
+    pub async fn observe(self, Audience { at, clients, tools, waiting }: Audience) -> Table {
+        let is_stopping = matches!(self.state, State::Stopping | State::StoppingLeader);
+        match self.state {
+            State::Stopping | State::StoppingLeader => {}
+            State::LongCutOff => tokio::time::sleep(LONG_CUT_TIME).await,
+            _ => tokio::time::sleep(SETTLING_TIME).await,
         }
-        clients.ask_all(&format!("{state:?}")).await
+        if self.state == State::QuorumBack {
+            self.heal(at).await;
+        }
+        let name = self.name();
+        let asked = clients.ask_all(&name, &tools);
+        let Some(mut waiting) = waiting else { return asked.await };
+
+        let release = async {
+            // Go etcd serves its open calls for some seconds after the signal.
+            while is_stopping && self.cluster.is_running(at) {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+            self.post_patiently((at + 1) % 3, "lease/revoke", &json!({"ID": HOLDER}));
+        };
+        let (mut table, ()) = tokio::join!(asked, waiting.collect("", release));
+        if self.state == State::LongCutOff {
+            self.heal(at).await;
+            waiting.collect("after the fault, ", async {}).await;
+        }
+        if !is_stopping {
+            waiting.check_abandoned_writes(&self, at);
+        }
+        table.extend(waiting.into_table());
+        table
     }
 
-    fn enter(&mut self, state: State, at: usize) {
+    /// Lets clients abandon writes at a member, heals all links, and waits until the member knows a leader.
+    async fn heal(&self, at: usize) {
+        let port = self.cluster.members[at].ports.client;
+        Waiting::abandon_writes(port, &self.token).await;
+        self.cluster.links().heal();
+        let start = Instant::now();
+        while self.post(at, "maintenance/status", &json!({}))["leader"].is_null() {
+            assert!(start.elapsed() < cluster::WAIT_MAX, "no leader");
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    }
+
+    fn enter(&mut self, at: usize) {
         let id = self.post(at, "maintenance/status", &json!({}))["header"]["member_id"].clone();
         let others = [(at + 1) % 3, (at + 2) % 3];
         let alarm = |kind| json!({"action": "ACTIVATE", "memberID": id, "alarm": kind});
-        match state {
+        match self.state {
             State::Starting => {
                 self.cluster.kill(at);
                 let file =
@@ -103,13 +194,14 @@ impl Scene {
                 self.cluster.spawn(at);
             }
             State::NoQuorum => others.into_iter().for_each(|other| self.cluster.kill(other)),
-            State::CutOff => self.cluster.links().isolate(at),
+            State::CutOff | State::LongCutOff => self.cluster.links().isolate(at),
+            State::QuorumBack => (0..3).for_each(|each| self.cluster.links().isolate(each)),
             State::Learner => {}
             State::Removed => {
                 self.post(others[0], "cluster/member/remove", &json!({"ID": id}));
                 self.cluster.wait_exit(at);
             }
-            State::Stopping => {
+            State::Stopping | State::StoppingLeader => {
                 self.cluster.signal(at, "TERM");
                 let endpoint = self.cluster.members[at].endpoint();
                 eventually("the port is closed", || TcpStream::connect(&endpoint).is_err());
@@ -139,12 +231,31 @@ impl Scene {
         at
     }
 
-    fn post(&self, at: usize, path: &str, body: &Value) -> Value {
+    pub fn post(&self, at: usize, path: &str, body: &Value) -> Value {
+        self.try_post(at, path, body).unwrap_or_else(|error| panic!("{path}: {error}"))
+    }
+
+    /// Repeats a request until it succeeds. A lease that is not found counts as revoked.
+    pub fn post_patiently(&self, at: usize, path: &str, body: &Value) -> Value {
+        let mut result = None;
+        eventually(path, || {
+            result = match self.try_post(at, path, body) {
+                Err(error) if error.contains("lease not found") => Some(Value::Null),
+                result => result.ok(),
+            };
+            result.is_some()
+        });
+        result.expect("a response")
+    }
+
+    fn try_post(&self, at: usize, path: &str, body: &Value) -> Result<Value, String> {
         let token = Vec::from_iter((!self.token.is_empty()).then_some(("Authorization", &self.token)));
         let request = Request::new("POST", &format!("/v3/{path}")).headers(&token);
         let response =
             request.send(self.cluster.members[at].ports.client, body.to_string().as_bytes()).expect(path);
-        assert_eq!(response.status, 200, "{path}: {}", response.text());
-        serde_json::from_slice(&response.body).expect("JSON")
+        match response.status {
+            200 => Ok(serde_json::from_slice(&response.body).expect("JSON")),
+            _ => Err(response.text()),
+        }
     }
 }

@@ -1,0 +1,42 @@
+//! The frames of each method, at a member and through `grpc-proxy`, compared with a recording of Go etcd 3.7.
+//!
+//! gRPC permits other frames than those of its library for Go, but clients such as eetcd rely on exactly these.
+
+mod client;
+mod script;
+
+use std::path::Path;
+
+use proto::methods::Method;
+
+use crate::harness::recording::{Recording, Table};
+use script::{Route, Script};
+
+const RECORDING: Recording = Recording("compat/wire");
+
+fn observe(server: &Path) -> Table {
+    [Route::Member, Route::Proxy].into_iter().flat_map(|route| Script::start(server, route).run()).collect()
+}
+
+#[test]
+fn frames_are_those_of_go_etcd() {
+    RECORDING.check(observe);
+}
+
+#[test]
+fn listed_differences_differ_from_go_and_are_documented() {
+    RECORDING.check_differences();
+}
+
+#[test]
+fn recording_has_a_success_and_an_error_of_each_method() {
+    let recording = RECORDING.go();
+    for method in Method::ALL {
+        let has_failed = |case: &str| {
+            let cell = crate::harness::recording::Cell::new(script::name(method), case, "member");
+            let frames = recording.get(&cell).unwrap_or_else(|| panic!("{cell:?} is missing"));
+            frames.contains("grpc-status=") && !frames.contains("grpc-status=0")
+        };
+        assert!(!has_failed("success") && has_failed("error"), "{method:?}");
+    }
+}
