@@ -23,6 +23,8 @@ const PAUSE_FIRST: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Time that an endpoint gets before the next one is dialled too.
 const HEAD_START: Duration = Duration::from_millis(250);
+/// Further time that it gets if the next one has refused a call. A handshake with another region can take that long.
+const HEAD_START_OVER_REFUSAL: Duration = Duration::from_secs(1);
 /// The default of gRPC for Go for the time that a server gets to respond to a new connection, or to a ping.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The minimum of gRPC for Go. With more frequent pings, servers close the connection during long calls.
@@ -220,7 +222,10 @@ impl Balancer {
             // The endpoints are dialled in order, but one that hangs does not hold up the others.
             let attempts = order.into_iter().enumerate().map(|(position, endpoint)| {
                 Box::pin(async move {
-                    let delay = HEAD_START.saturating_mul(u32::try_from(position).unwrap_or(u32::MAX));
+                    let mut delay = HEAD_START.saturating_mul(u32::try_from(position).unwrap_or(u32::MAX));
+                    if self.state.lock().recent_refusal(endpoint).is_some() {
+                        delay += HEAD_START_OVER_REFUSAL;
+                    }
                     let _ = timeout(delay, failed.subscribe().wait_for(|failed| *failed >= position)).await;
                     let on_failure = || failed.send_modify(|failed| *failed = (*failed).max(position + 1));
                     self.dial_until_connected(endpoint, on_failure).await
@@ -274,9 +279,10 @@ impl Balancer {
     pub fn switch_after(&self, status: &Status, connection: &Connection) {
         let is_broken = status.code() == Code::Unavailable || Delivery::of(status) != Delivery::Possible;
         match refusal_in(status) {
-            Some(refusal) => self.leave(connection, refusal),
+            // Streams are opened again without a limit, and must not need a new connection each time.
+            Some(refusal) if connection.has_alternative() => self.leave(connection, refusal),
             None if is_broken => self.discard(connection),
-            None => {}
+            _ => {}
         }
     }
 

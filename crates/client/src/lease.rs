@@ -75,7 +75,7 @@ impl KeepAlive {
             let Ok(renewed) = tokio::time::timeout_at(expiry, self.renew()).await else {
                 return refusal.map_or(Ok(None), Err);
             };
-            let is_sick = matches!(&renewed, Err(Error::Server(status)) if is_of_sick_member(status));
+            let is_sick = matches!(&renewed, Err(Error::Server(status)) if refusal_in(status).is_some());
             refusal = match renewed {
                 Ok(Some(response)) => return Ok(Some(response).filter(|response| response.ttl > 0)),
                 Ok(None) | Err(Error::Deadline) => None,
@@ -132,9 +132,4 @@ impl KeepAlive {
         };
         incoming.next().await
     }
-}
-
-/// Returns whether `status` is a refusal, but not that of a learner, which the caller should learn of.
-fn is_of_sick_member(status: &Status) -> bool {
-    status.code() == Code::Unavailable && refusal_in(status).is_some()
 }

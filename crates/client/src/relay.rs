@@ -165,6 +165,12 @@ impl Relay {
         false
     }
 
+    /// Returns the time in which calls that fail with Unavailable get to all other endpoints.
+    pub fn rotation_time(&self) -> Duration {
+        let others = self.route.lock().endpoints.len() - 1;
+        SWITCH_INTERVAL.saturating_mul(u32::try_from(others).unwrap_or(u32::MAX))
+    }
+
     /// Returns whether new calls use `link`.
     pub fn is_current(&self, link: &Link) -> bool {
         Arc::ptr_eq(&self.route.lock(), &link.route) && link.route.balancer.is_current(&link.connection)
@@ -206,8 +212,8 @@ impl Route {
             Some(local) => Status::unavailable(local.message()),
             None => status,
         };
-        if let Some(refusal) = refusal_in(&status) {
-            self.balancer.leave(connection, refusal);
+        if refusal_in(&status).is_some() {
+            self.balancer.switch_after(&status, connection);
         } else if status.code() == Code::Unavailable {
             self.switch(connection);
         }

@@ -46,9 +46,9 @@ impl Responses {
         }
         let next = self.rest.message().await;
         if let (Err(status), Some((balancer, connection))) = (&next, &self.origin)
-            && let Some(refusal) = refusal_in(status)
+            && refusal_in(status).is_some()
         {
-            balancer.leave(connection, refusal);
+            balancer.switch_after(status, connection);
         }
         next
     }

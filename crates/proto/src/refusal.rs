@@ -45,7 +45,8 @@ impl Refusal {
         let begins_like = |known: &str| text.split(';').next() == known.split(';').next();
         let is_passing = [OTHERS_SERVE, CUT_OFF, STILL_CUT_OFF, AUDIT_BLOCKED].into_iter().any(begins_like);
         match code {
-            FAILED_PRECONDITION if text == NOT_FOR_LEARNER => Some(Refusal::Lasting),
+            // Go etcd 3.5 has the second code.
+            FAILED_PRECONDITION | UNAVAILABLE if text == NOT_FOR_LEARNER => Some(Refusal::Lasting),
             UNAVAILABLE if begins_like(WRONG_DATA) => Some(Refusal::Lasting),
             UNAVAILABLE if is_passing || text.starts_with(UNREADABLE) => Some(Refusal::Passing),
             _ => None,

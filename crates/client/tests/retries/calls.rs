@@ -113,8 +113,8 @@ async fn call_that_a_learner_refuses_goes_to_the_next_endpoint() {
     }
 }
 
-/// What this release and the earlier ones say. The texts are written out, because these members will not change.
-const REFUSALS: [&str; 7] = [
+/// What this release, the earlier ones and Go etcd 3.5 say. The texts are written out, because these members will not change.
+const REFUSALS: [&str; 8] = [
     "etcdserver: this member cannot serve now, but others can; the request was not executed, send it to another endpoint",
     "etcdserver: this member cannot serve now; the request was not executed, send it to another endpoint",
     "etcdserver: this member still cannot serve; the request was not executed, send it to another endpoint",
@@ -122,6 +122,7 @@ const REFUSALS: [&str; 7] = [
     "etcdserver: this member cannot serve now, because its data is damaged; send the request to another endpoint, and run 'etcdctl diagnostic'",
     "etcdserver: this member cannot serve now, because page 7 has a wrong checksum",
     "etcdserver: request refused because the audit log cannot be written",
+    "etcdserver: rpc not supported for learner",
 ];
 
 /// Starts a server for each script, and returns a client of all.

@@ -30,6 +30,20 @@ async fn malformed_response_is_reported_as_a_failed_attempt() {
 }
 
 #[tokio::test]
+async fn refused_call_waits_for_an_endpoint_that_connects_slowly() {
+    let sick = Server::start(&[Reply::CutOff; 9]).await;
+    let distant = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let options = Options::new([sick.address.clone(), distant.local_addr().unwrap().to_string()]);
+    tokio::spawn(async move {
+        while let Ok((socket, _)) = distant.accept().await {
+            tokio::time::sleep(std::time::Duration::from_millis(350)).await;
+            tokio::spawn(serve(socket, Arc::default()));
+        }
+    });
+    call(&*connect(options).await, "Put").await.unwrap();
+}
+
+#[tokio::test]
 async fn timeout_names_the_last_refusal() {
     let (first, second) =
         (Server::start(&[Reply::CutOff; 9]).await, Server::start(&[Reply::CutOff; 9]).await);

@@ -311,7 +311,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
             None => {
                 let (sender, body) = RequestBody::channel(stream, self.released_capacity.clone());
                 open.body_sender = Some(sender);
-                open.is_silent = true;
+                // Balsa's client never waits for the headers, and needs a refusal in their place.
+                open.is_silent = !head.fields.contains_key(proto::refusal::HAS_ALTERNATIVE);
                 body
             }
         };

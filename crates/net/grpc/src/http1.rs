@@ -322,6 +322,6 @@ pub async fn serve(
             () = handle.force_close_requested() => handle.report(refusals::STALLED_CLIENT, shared.client.remote),
         }
     } else if has_responded {
-        super::linger::close(socket, &handle).await;
+        super::linger::close(socket, &handle, Duration::ZERO).await;
     }
 }

@@ -9,14 +9,16 @@ use super::connections::ConnectionHandle;
 
 /// Time for the client to close its side.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Time for the end of a download to reach its client, even if the server is in a hurry.
-const DELIVERY_TIME: Duration = Duration::from_secs(1);
 /// Maximum input that is discarded: the window of an HTTP/2 connection.
 const INPUT_BYTES_MAX: u64 = 4 << 20;
 
 /// Closes the sending side at once, and discards the input until it ends. Gives up when the server stops or needs the
-/// place for another connection.
-pub async fn close(mut socket: impl AsyncRead + AsyncWrite + Unpin, handle: &ConnectionHandle) {
+/// place for another connection, but not within `delivery` of the last transfer.
+pub async fn close(
+    mut socket: impl AsyncRead + AsyncWrite + Unpin,
+    handle: &ConnectionHandle,
+    delivery: Duration,
+) {
     handle.set_unused();
     let drain = async {
         // The sending side may be closed already.
@@ -25,7 +27,7 @@ pub async fn close(mut socket: impl AsyncRead + AsyncWrite + Unpin, handle: &Con
     };
     let give_up = async {
         handle.close_requested().await;
-        tokio::time::sleep(DELIVERY_TIME.saturating_sub(handle.memory().transfer_age())).await;
+        tokio::time::sleep(delivery.saturating_sub(handle.memory().transfer_age())).await;
     };
     tokio::select! {
         biased;
@@ -45,7 +47,7 @@ mod tests {
         let (handle, start) = (tracker.admit().await, tokio::time::Instant::now());
         handle.set_busy();
         let (mut client, socket) = tokio::io::duplex(16);
-        tokio::spawn(async move { close(socket, &handle).await });
+        tokio::spawn(async move { close(socket, &handle, Duration::ZERO).await });
         assert_eq!(client.read(&mut [0]).await.unwrap(), 0);
         client.write_all(&[0; 100]).await.unwrap();
         tracker.admit().await;

@@ -31,6 +31,8 @@ const RESERVE_BYTES: usize = 32 << 20;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// That time while a download such as a snapshot advances. It is what Go etcd gives all requests by default.
 const TRANSFER_DRAIN_TIMEOUT: Duration = Duration::from_secs(7);
+/// Time for the end of a download to reach a client of HTTP/2, whose window updates would reset a closed socket.
+const DELIVERY_TIME: Duration = Duration::from_secs(1);
 
 /// Time for blocking tasks of an event loop to complete after its last connection was closed.
 const BLOCKING_TASKS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -301,7 +303,7 @@ async fn serve_connection(
                 Http2Connection::new(socket, buffered, client, handler, limits, handle.clone());
             (&mut connection).await;
             if let Some(socket) = connection.into_finished_socket() {
-                linger::close(socket, &handle).await;
+                linger::close(socket, &handle, DELIVERY_TIME).await;
             }
         }
         (Ok(Protocol::Unknown), Some(_)) => {}

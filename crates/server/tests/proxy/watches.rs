@@ -192,3 +192,12 @@ async fn old_and_new_watchers_leave_a_frozen_endpoint() {
     assert_eq!(old.revisions_until(last).await, [missed, last]);
     assert_eq!(new.revisions_until(last).await, [last]);
 }
+
+#[tokio::test]
+async fn watch_tries_the_other_members_before_its_client_hears_of_a_missing_leader() {
+    use super::script::{NO_LEADER, Server};
+    let (cut_off, healthy) = (Server::start(&[NO_LEADER; 99]).await, Server::start(&[]).await);
+    let proxy = Proxy::start("grpc-proxy", &format!("{},{}", cut_off.address, healthy.address), &[]);
+    let (_, response) = Stream::open(proxy.port, None, watch_of("k")).await;
+    assert!(response.created);
+}

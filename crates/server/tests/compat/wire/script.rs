@@ -150,6 +150,9 @@ impl Script {
         self.both::<()>(KvTxn, json!({"success": [{"request_put": key}]}));
         self.both::<()>(KvDeleteRange, key);
         self.both::<()>(KvCompact, json!({"revision": 2}));
+        let medium = json!({"key": base64("medium"), "value": base64("v".repeat(9000))});
+        self.prepare::<()>(KvPut, medium);
+        self.call(KvRange, "medium", &self.token.clone(), encode(KvRange, &json!({"key": base64("medium")})));
         self.call(KvRange, "large", &self.token.clone(), encode(KvRange, &json!({"key": base64("many")})));
     }
 

@@ -177,7 +177,7 @@ async fn run_hub(proxy: Arc<Proxy>, credentials: Credentials, shared: Arc<Shared
 
 /// Runs one stream to a member after the other. Returns the first status that clients must see.
 async fn follow_members(proxy: &Proxy, credentials: &Credentials, shared: &SharedHub) -> Status {
-    let mut lost_at = None;
+    let (mut lost_at, mut leaderless_at) = (None, None);
     loop {
         let first = WatchRequest { request_union: Some(shared.next_request().await) }.encode_to_vec();
         let mut left_stuck_member = proxy.upstream.left_stuck_member.subscribe();
@@ -197,7 +197,11 @@ async fn follow_members(proxy: &Proxy, credentials: &Credentials, shared: &Share
         let resumes = match status.code {
             // Clients with `hasleader` ask for this error, but not for the election that follows the loss of a member.
             _ if status.message == NO_LEADER => {
-                lost_at.is_some_and(|at: Instant| at.elapsed() < ELECTION_TIME)
+                leaderless_at.take_if(|at: &mut Instant| at.elapsed() > 2 * ELECTION_TIME);
+                // The member may be the only one that is cut off.
+                let search_time = proxy.upstream.relay.rotation_time().min(ELECTION_TIME);
+                leaderless_at.get_or_insert_with(Instant::now).elapsed() < search_time
+                    || lost_at.is_some_and(|at: Instant| at.elapsed() < ELECTION_TIME)
             }
             // Go etcd cancels its streams when it stops.
             Code::Unavailable | Code::Canceled => {
