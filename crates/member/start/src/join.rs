@@ -194,6 +194,11 @@ pub(crate) async fn is_compatible(cluster: &Cluster, own_id: u64, config: &Confi
 
 /// Whether the cluster is being downgraded, according to the first member that responds.
 async fn is_downgrading(cluster: &Cluster, own_id: u64, dialer: &Dialer, timeout: Duration) -> bool {
+    // The answer needs a quorum. The second voter would wait for itself, and all writes with it.
+    let voters = Vec::from_iter(cluster.members.iter().filter(|m| !m.is_learner).map(|m| m.id));
+    if voters.len() <= 2 && voters.contains(&own_id) {
+        return false;
+    }
     for member in cluster.members.iter().filter(|m| m.id != own_id) {
         match rpc_client::downgrade_enabled(dialer, &member.peer_urls, timeout).await {
             Ok(enabled) => return enabled,

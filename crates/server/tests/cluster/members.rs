@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use crate::harness::cluster::Cluster;
 use crate::harness::namespace::Namespace;
-use crate::harness::{WAIT_MAX, balsa, server, servers_3_7};
+use crate::harness::{WAIT_MAX, balsa, go_etcd, server, servers_3_7};
 
 /// Repeats a command until it succeeds. A membership change is refused until the members have been connected for some
 /// time, and a promotion until the learner has caught up.
@@ -35,6 +35,21 @@ fn join(cluster: &mut Cluster) -> usize {
     eventually(cluster, follower, &["member", "promote", &id]);
     cluster.wait(at);
     at
+}
+
+#[test]
+#[ignore = "external: Go etcd"]
+fn second_voter_joins_without_waiting_for_the_quorum_that_it_completes() {
+    for (first, flags) in [(balsa(), Vec::new()), (go_etcd().etcd.clone(), go_etcd().emulation_flags())] {
+        let mut cluster = Cluster::start(&[&first], &[]);
+        let second = cluster.add(&balsa());
+        cluster.members[second].flags = flags;
+        let url = format!("--peer-urls={}", cluster.members[second].peer_url());
+        eventually(&cluster, 0, &["member", "add", "m2", &url]);
+        cluster.restart(second);
+        cluster.ctl(second, &["put", "key", "value"]);
+        assert!(!cluster.log(second).contains("failed to get downgrade enabled status"));
+    }
 }
 
 #[test]
