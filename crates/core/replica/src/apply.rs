@@ -126,7 +126,7 @@ pub struct Applier {
     gentle_until: u64,
     /// The applied index at the end of the last commit interval.
     interval_index: Index,
-    /// Commit intervals in a row in which no entry was applied.
+    /// Commit intervals in a row in which no entry was applied or being synced.
     idle_intervals: u32,
     /// Whether the caller calls [`Applier::compact`] repeatedly.
     is_compaction_scheduled: bool,
@@ -366,7 +366,9 @@ impl Applier {
             ControlJob::IntervalPassed => {
                 self.is_interval_running = false;
                 self.intervals_left = self.intervals_left.saturating_sub(1);
-                let is_idle = std::mem::replace(&mut self.interval_index, self.index) == self.index;
+                let has_applied = std::mem::replace(&mut self.interval_index, self.index) != self.index;
+                // On a slow disk, the next write would wait behind the sync that a pause causes.
+                let is_idle = !has_applied && !self.synced.is_syncing();
                 self.idle_intervals = if is_idle { self.idle_intervals.saturating_add(1) } else { 0 };
                 if self.intervals_left == 0 || self.idle_intervals >= PAUSE_INTERVALS || !self.is_small() {
                     self.seal();

@@ -198,6 +198,7 @@ impl Consensus {
         } else {
             committed.min(persisted)
         });
+        self.synced.set_syncing(persisted < self.node.raft().last_index());
         let is_only_member = self.node.leads_single_member_cluster();
         self.writes_inline = is_only_member && self.unpersisted.is_none() && self.output.persist.is_some();
         self.update_local_reads(is_only_member || self.mutation.is(Mutation::ReadWithoutQuorum));

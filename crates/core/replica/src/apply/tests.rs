@@ -52,6 +52,24 @@ fn small_buffer_stays_open_for_its_intervals() {
 }
 
 #[test]
+fn slow_sync_is_no_pause_in_writes() {
+    let (mut applier, mut results) = (new_applier(), ApplyResults::<()>::default());
+    for _ in 0..2 {
+        let put = Some(pb::PutRequest { key: "k".into(), ..Default::default() });
+        apply(&mut applier, pb::InternalRaftRequest { put, ..Default::default() });
+        applier.control(ControlJob::IntervalPassed, &mut results).unwrap();
+        applier.store().committer().commit_sealed().unwrap();
+    }
+    let syncs = [true, false].map(|is_syncing| {
+        applier.synced.set_syncing(is_syncing);
+        applier.intervals_left = 9;
+        applier.control(ControlJob::IntervalPassed, &mut results).unwrap();
+        results.inputs.len()
+    });
+    assert_eq!(syncs, [0, 1]);
+}
+
+#[test]
 fn snapshots_beyond_the_limit_are_skipped() {
     let mut applier = new_applier();
     (0..=SNAPSHOTS_MAX).for_each(|_| applier.take_snapshot());

@@ -21,6 +21,8 @@ use crate::waiters::{PendingRequest, RequestResult};
 
 /// With more waiting requests than this, the raft thread collects proposals into batches.
 const UNBATCHED_MAX: usize = 4;
+/// After a longer sync, no event loop waits for the next. Waking two threads then adds about a hundredth.
+const BLOCKING_SYNC_MAX: Duration = Duration::from_millis(5);
 /// Time for the node to confirm that a proposal still waits in its queue.
 const WITHDRAW_TIMEOUT: Duration = Duration::from_millis(200);
 /// Requests of at least this size count towards [`Engine::proposed_kib`].
@@ -248,7 +250,8 @@ impl Engine {
     /// Otherwise queues the proposal for the raft thread.
     #[inline]
     fn step_or_push(&self, proposal: Input) -> Result<(), Status> {
-        let may_block = grpc::single_stream::is_single_stream();
+        let may_block = grpc::single_stream::is_single_stream()
+            && self.stats.wal_syncs.last().is_none_or(|took| took <= BLOCKING_SYNC_MAX);
         if !may_block && self.waiters.in_flight() > UNBATCHED_MAX {
             return self.push(proposal);
         }
