@@ -10,6 +10,17 @@ use serde_json::{Value, json};
 
 const ETCDCTL: &str = env!("CARGO_BIN_EXE_etcdctl");
 
+#[cfg(target_os = "linux")]
+#[test]
+fn endless_value_is_refused_before_it_fills_the_memory() {
+    for start in [r#"{"keys":[{"key":"a","value":""#, r#"{"header":[["#] {
+        let script = format!(
+            r#"ulimit -d 60000; {{ printf '{start}'; tr '\0' '[' < /dev/zero; }} | etcdctl import -"#
+        );
+        Shell::balsa().check(&script, 3, &["line 1: the value does not fit in memory"]);
+    }
+}
+
 /// A shell with one member, whose limits are lower than the batches of an import.
 struct Shell {
     cluster: Cluster,

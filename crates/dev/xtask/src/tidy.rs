@@ -175,7 +175,10 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         &["replica", "wal", "store", "restore", "raft", "proto", "mvcc", "kubernetes", "disk", "backend"],
     ),
     ("diagnosis", &["client", "golang", "load", "proto", "tls"]),
-    ("revert", &["client", "golang", "kubernetes", "restore", "store", "mvcc", "backend", "disk", "proto"]),
+    (
+        "revert",
+        &["client", "golang", "kubernetes", "restore", "store", "mvcc", "backend", "disk", "proto", "system"],
+    ),
     (
         "console",
         &[

@@ -2,6 +2,7 @@
 //! reads files again when they change.
 
 pub mod blocking;
+pub mod cgroup;
 pub mod linkage;
 pub mod net;
 mod reloadable;

@@ -1,7 +1,6 @@
 //! The processors and the memory that a member may use, and the numbers of threads and the budgets that follow.
 
 mod budgets;
-mod cgroup;
 mod descriptors;
 
 use std::path::Path;
@@ -37,7 +36,7 @@ pub fn resolve(config: &mut Config) {
         config.event_loops = u32::try_from(cpus().min(EVENT_LOOPS_MAX)).unwrap_or(1);
     }
     if config.memory_limit_bytes == 0 {
-        config.memory_limit_bytes = cgroup::memory_limit_bytes(Path::new("/")).unwrap_or(-1);
+        config.memory_limit_bytes = system::cgroup::memory_limit_bytes(Path::new("/")).unwrap_or(-1);
     }
     log::info!(
         "sized for resource limits",

@@ -204,6 +204,19 @@ mod tests {
     }
 
     #[test]
+    fn entries_and_lines_are_right_beyond_the_buffer() {
+        let sizes = [1, 3 << 20, 2, 9 << 20, 3 << 20, 3];
+        let entry = |(at, size)| format!("{{\"key\": \"{at}\",\n\"value\": \"{}\"}}", "v".repeat(size));
+        let entries = Vec::from_iter(sizes.into_iter().enumerate().map(entry)).join(" ,\r\n");
+        let dump = parse(format!("{{\"keys\": [{entries}]}}").as_bytes(), &DumpOptions::default()).unwrap();
+        let found = Vec::from_iter(dump.records.iter().map(|record| (record.line, record.value.len)));
+        assert_eq!(found, Vec::from_iter((1..).step_by(2).zip(sizes)));
+
+        let error = parse(format!("{{\"keys\": [{entries}, 'a']}}").as_bytes(), &DumpOptions::default());
+        assert!(error.err().unwrap().starts_with("line 12, column 18: "));
+    }
+
+    #[test]
     fn prefix_is_replaced_in_all_keys_or_the_file_is_refused() {
         let replace = |old: &'static str, new: &'static str| {
             let options =

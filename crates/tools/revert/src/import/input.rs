@@ -1,9 +1,14 @@
-//! Reads a file for the JSON parser, and counts its lines.
-use std::cell::Cell;
-use std::io::{self, BufRead, BufReader, Cursor, Read};
+//! Reads a file for the JSON parser, counts its lines, and stops a value that does not fit in memory.
+use std::cell::RefCell;
+use std::io::{self, Cursor, Read};
+use std::path::Path;
 
 /// Each of several joined files can begin with a byte order mark, or with the prompt that `get --user` prints on stdout.
 const NOISE: [&[u8]; 5] = [b" ", b"\t", b"\r", "\u{feff}".as_bytes(), b"Password: "];
+/// Size of a read. With [`Input::ahead`], it is the least that is buffered, and exceeds the entry of any usual value.
+const READ_BYTES: usize = 4 << 20;
+/// The memory is checked each time an entry has grown by this much.
+const CHECK_BYTES: usize = 1 << 20;
 
 /// The position of the last byte that was read. The parser's own position is often beyond the mistake.
 #[derive(Clone, Copy, Default)]
@@ -18,22 +23,50 @@ pub struct Position {
     pub previous_line: usize,
 }
 
+impl Position {
+    fn pass(&mut self, byte: u8) {
+        self.bytes_in_line += 1;
+        match byte {
+            b'\n' => {
+                self.line_breaks += 1;
+                self.bytes_in_line = 0;
+            }
+            b' ' | b'\t' | b'\r' => {}
+            _ => {
+                self.previous_line = self.line;
+                self.line = self.line_breaks + 1;
+                self.column = self.bytes_in_line;
+            }
+        }
+    }
+}
+
 pub struct Input<'a> {
-    reader: BufReader<Box<dyn Read + 'a>>,
-    position: &'a Cell<Position>,
+    file: Box<dyn Read + 'a>,
+    has_ended: bool,
+    buffer: Vec<u8>,
+    /// The first byte of `buffer` that has not been passed.
+    next: usize,
+    /// Bytes that the parser has read since [`Input::begin_entry`].
+    entry_bytes: usize,
+    pub position: Position,
 }
 
 impl<'a> Input<'a> {
     /// Accepts UTF-8, and UTF-16 with a byte order mark. The inner error says why the file is refused.
-    pub fn open(mut file: impl Read + 'a, position: &'a Cell<Position>) -> io::Result<Result<Self, String>> {
+    pub fn open(mut file: impl Read + 'a) -> io::Result<Result<Self, String>> {
         let mut start = Vec::new();
         file.by_ref().take(2).read_to_end(&mut start)?;
-        let reader: Box<dyn Read + 'a> = match start[..] {
+        let file: Box<dyn Read + 'a> = match start[..] {
             [0x1f, 0x8b] => {
                 return Ok(Err("it is compressed; run `gzip -dc FILE | etcdctl import -`".into()));
             }
             [0xff, 0xfe] | [0xfe, 0xff] => {
-                file.read_to_end(&mut start)?;
+                while file.by_ref().take(READ_BYTES as u64).read_to_end(&mut start)? > 0 {
+                    if !has_memory(start.len(), start.len() / 2) {
+                        return Ok(Err("it does not fit in memory as UTF-16; save it in UTF-8".into()));
+                    }
+                }
                 match golang::yaml::decode(start) {
                     Ok(text) => Box::new(Cursor::new(text)),
                     Err(error) => return Ok(Err(format!("line {}: {}", error.line, error.reason))),
@@ -41,24 +74,77 @@ impl<'a> Input<'a> {
             }
             _ => Box::new(Cursor::new(start).chain(file)),
         };
-        Ok(Ok(Input { reader: BufReader::new(reader), position }))
+        let position = Position::default();
+        Ok(Ok(Input { file, has_ended: false, buffer: Vec::new(), next: 0, entry_bytes: 0, position }))
     }
 
     /// Skips what may precede a document.
     pub fn skip_noise(&mut self) -> io::Result<Next> {
-        while let Some(&first) = self.reader.fill_buf()?.first() {
+        while let Some(&first) = self.ahead()?.first() {
             if first == b'{' {
                 return Ok(Next::Document);
             }
             let noise = NOISE.into_iter().find(|noise| noise[0] == first).unwrap_or(b"\n");
-            let mut found = Vec::new();
-            self.by_ref().take(noise.len() as u64).read_to_end(&mut found)?;
-            if found != noise {
+            let is_noise = self.ahead()?.starts_with(noise);
+            self.pass(if is_noise { noise.len() } else { 1 });
+            if !is_noise {
                 return Ok(Next::Other);
             }
         }
         Ok(Next::End)
     }
+
+    /// Returns the next bytes without passing them.
+    pub fn ahead(&mut self) -> io::Result<&[u8]> {
+        if !self.has_ended && self.buffer.len() - self.next < READ_BYTES {
+            self.buffer.drain(..std::mem::take(&mut self.next));
+            self.buffer.reserve_exact(READ_BYTES);
+            self.has_ended =
+                self.file.by_ref().take(READ_BYTES as u64).read_to_end(&mut self.buffer)? < READ_BYTES;
+        }
+        Ok(&self.buffer[self.next..])
+    }
+
+    /// Passes `len` bytes of [`Input::ahead`]. The last one must end a token.
+    pub fn pass(&mut self, len: usize) {
+        let Some((last, passed)) = self.buffer[self.next..self.next + len].split_last() else { return };
+        let mut line_start = 0;
+        for at in memchr::memchr_iter(b'\n', passed) {
+            self.position.pass(b'\n');
+            line_start = at + 1;
+        }
+        self.position.bytes_in_line += passed.len() - line_start;
+        self.position.pass(*last);
+        self.next += len;
+    }
+
+    /// Notes that the parser holds nothing of what it has read so far.
+    pub fn begin_entry(&mut self) {
+        self.entry_bytes = 0;
+    }
+
+    /// Fails with [`io::ErrorKind::OutOfMemory`] before the parser would.
+    fn next_byte(&mut self) -> io::Result<Option<u8>> {
+        let Some(&byte) = self.ahead()?.first() else { return Ok(None) };
+        self.position.pass(byte);
+        self.next += 1;
+        self.entry_bytes += 1;
+        // The buffer of a string doubles when it is full, and a complete string is copied twice.
+        if self.entry_bytes.is_multiple_of(CHECK_BYTES) && !has_memory(self.entry_bytes, 2 * self.entry_bytes)
+        {
+            return Err(io::ErrorKind::OutOfMemory.into());
+        }
+        Ok(Some(byte))
+    }
+}
+
+/// Returns whether a process that holds `held_bytes` can get `more_bytes`. A control group refuses no allocation, but
+/// kills the process later.
+fn has_memory(held_bytes: usize, more_bytes: usize) -> bool {
+    let limit = system::cgroup::memory_limit_bytes(Path::new("/"));
+    let mut trial = Vec::<u8>::new();
+    limit.is_none_or(|limit| (held_bytes + more_bytes) as u64 <= limit.unsigned_abs())
+        && std::hint::black_box(&mut trial).try_reserve_exact(more_bytes).is_ok()
 }
 
 pub enum Next {
@@ -67,28 +153,15 @@ pub enum Next {
     End,
 }
 
-impl Read for Input<'_> {
+/// Lends an input to the parser, while its visitors use it too.
+pub struct Shared<'i, 'a>(pub &'i RefCell<Input<'a>>);
+
+impl Read for Shared<'_, '_> {
     /// Reads one byte, which is all that the parser asks for.
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        let ([first, ..], &[byte, ..]) = (out, self.reader.fill_buf()?) else { return Ok(0) };
+        let [first, ..] = out else { return Ok(0) };
+        let Some(byte) = self.0.borrow_mut().next_byte()? else { return Ok(0) };
         *first = byte;
-        self.reader.consume(1);
-
-        let mut position = self.position.get();
-        position.bytes_in_line += 1;
-        match byte {
-            b'\n' => {
-                position.line_breaks += 1;
-                position.bytes_in_line = 0;
-            }
-            b' ' | b'\t' | b'\r' => {}
-            _ => {
-                position.previous_line = position.line;
-                position.line = position.line_breaks + 1;
-                position.column = position.bytes_in_line;
-            }
-        }
-        self.position.set(position);
         Ok(1)
     }
 }

@@ -4,6 +4,7 @@ mod entry;
 mod input;
 mod parse;
 mod permissions;
+mod scalar;
 
 use bytes::Bytes;
 use client::{Client, range};

@@ -1,19 +1,24 @@
 //! Parses the documents of a file key by key, so that its values need not fit in memory.
-use std::cell::Cell;
+//!
+//! The parser reads single bytes, so that the place of a mistake is known. That is slow, so correct entries of a list are
+//! parsed straight from the buffer, and the parser never sees them.
+use std::cell::RefCell;
 use std::fmt;
 use std::io::{self, Read};
 
 use golang::quote;
 use kubernetes::printable_line;
 use serde::de::{self, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
-use serde_json::Value;
 use serde_json::error::Category;
 
 use super::dump::{Builder, Dump, DumpOptions};
 use super::entry::{Entry, Field, Format, is_nonzero};
-use super::input::{Input, Next, Position};
+use super::input::{Input, Next, Position, Shared};
+use super::scalar::Scalar;
 
 const ADVICE: &str = "create the file with `etcdctl export PREFIX`";
+/// More fields than any entry may have. The mistake is among the first ones.
+const FIELDS_MAX: usize = 16;
 
 /// Why a file cannot be imported.
 #[derive(Debug)]
@@ -39,25 +44,32 @@ impl From<String> for DumpError {
 impl Dump {
     /// Parses one or more documents of `etcdctl export` or `etcdctl get -w json`.
     pub fn parse(file: &mut dyn Read, options: &DumpOptions) -> Result<Dump, DumpError> {
-        let position = &Cell::default();
-        let mut input = Input::open(file, position)??;
+        let input = &RefCell::new(Input::open(file)??);
         let mut parser = Parser {
             builder: Builder::new(options),
-            position,
+            input,
             mistake: None,
             has_count: false,
             has_more: false,
         };
         let mut is_empty = true;
         loop {
-            match input.skip_noise()? {
+            let next = input.borrow_mut().skip_noise()?;
+            match next {
                 Next::Document => is_empty = false,
-                Next::Other => return Err(describe_other(position.get(), is_empty).into()),
+                Next::Other => return Err(describe_other(parser.position(), is_empty).into()),
                 Next::End if is_empty => return Err(format!("it is empty; {ADVICE}").into()),
                 Next::End => return Ok(parser.finish()?),
             }
-            match serde_json::Deserializer::from_reader(&mut input).deserialize_map(&mut parser) {
+            match serde_json::Deserializer::from_reader(Shared(input)).deserialize_map(&mut parser) {
                 Ok(()) => {}
+                Err(error) if error.io_error_kind() == Some(io::ErrorKind::OutOfMemory) => {
+                    let line = parser.position().line;
+                    return Err(format!(
+                        "line {line}: the value does not fit in memory; remove that entry, or allow the command more memory"
+                    )
+                    .into());
+                }
                 Err(error) if error.is_io() => return Err(DumpError::Read(error.into())),
                 Err(error) => return Err(parser.describe(&error).into()),
             }
@@ -65,16 +77,20 @@ impl Dump {
     }
 }
 
-struct Parser<'a> {
+struct Parser<'a, 'f> {
     builder: Builder<'a>,
-    position: &'a Cell<Position>,
+    input: &'a RefCell<Input<'f>>,
     /// The mistake that has stopped the parser, if the JSON itself is valid so far.
     mistake: Option<String>,
     has_count: bool,
     has_more: bool,
 }
 
-impl Parser<'_> {
+impl Parser<'_, '_> {
+    fn position(&self) -> Position {
+        self.input.borrow().position
+    }
+
     fn refuse<E: de::Error>(&mut self, mistake: String) -> E {
         self.mistake = Some(mistake);
         E::custom("refused")
@@ -82,18 +98,19 @@ impl Parser<'_> {
 
     /// Notes the position at once, because the parser reads on before it returns an error.
     fn locate<E: fmt::Display>(&mut self, error: E) -> E {
-        self.mistake.get_or_insert_with(|| describe_syntax(&error.to_string(), self.position.get()));
+        let position = self.position();
+        self.mistake.get_or_insert_with(|| describe_syntax(&error.to_string(), position));
         error
     }
 
     fn describe(&mut self, error: &serde_json::Error) -> String {
         if error.classify() == Category::Eof {
-            let line = self.position.get().line;
+            let line = self.position().line;
             return format!(
                 "line {line}: the JSON is truncated; export the keys again, or restore the closing brackets"
             );
         }
-        self.mistake.take().unwrap_or_else(|| describe_syntax(&error.to_string(), self.position.get()))
+        self.mistake.take().unwrap_or_else(|| describe_syntax(&error.to_string(), self.position()))
     }
 
     fn finish(self) -> Result<Dump, String> {
@@ -129,17 +146,18 @@ impl Parser<'_> {
     }
 
     fn read_document<'de, M: MapAccess<'de>>(&mut self, map: &mut M) -> Result<(), M::Error> {
-        let first_line = self.position.get().line;
+        let first_line = self.position().line;
         // `get` omits an empty list.
         let mut has_list = false;
         while let Some(name) = map.next_key::<String>()? {
-            let line = self.position.get().line;
+            self.input.borrow_mut().begin_entry();
+            let line = self.position().line;
             has_list |= matches!(name.as_str(), "keys" | "kvs" | "header");
             match name.as_str() {
                 "keys" => map.next_value_seed(List { parser: self, format: Format::Export })?,
                 "kvs" => map.next_value_seed(List { parser: self, format: Format::Range })?,
                 "format" | "header" | "count" | "more" => {
-                    let field = Field { name, value: map.next_value()?, line };
+                    let field = Field { name, value: map.next_value::<Scalar>()?.0, line };
                     self.check_field(field).map_err(|mistake| self.refuse::<M::Error>(mistake))?;
                 }
                 // The output of other commands would look like an empty range.
@@ -159,7 +177,7 @@ impl Parser<'_> {
     }
 }
 
-impl<'de> Visitor<'de> for &mut Parser<'_> {
+impl<'de> Visitor<'de> for &mut Parser<'_, '_> {
     type Value = ();
 
     fn expecting(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -172,12 +190,12 @@ impl<'de> Visitor<'de> for &mut Parser<'_> {
 }
 
 /// Parses a list of keys.
-struct List<'p, 'a> {
-    parser: &'p mut Parser<'a>,
+struct List<'p, 'a, 'f> {
+    parser: &'p mut Parser<'a, 'f>,
     format: Format,
 }
 
-impl<'de> DeserializeSeed<'de> for List<'_, '_> {
+impl<'de> DeserializeSeed<'de> for List<'_, '_, '_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
@@ -185,7 +203,7 @@ impl<'de> DeserializeSeed<'de> for List<'_, '_> {
     }
 }
 
-impl<'de> Visitor<'de> for List<'_, '_> {
+impl<'de> Visitor<'de> for List<'_, '_, '_> {
     type Value = ();
 
     fn expecting(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -201,15 +219,25 @@ impl<'de> Visitor<'de> for List<'_, '_> {
         let List { parser, format } = self;
         let mut has_values = false;
         let mut first_without_lease = None;
-        while let Some((line, fields)) =
-            list.next_element_seed(Fields(parser)).map_err(|error| parser.locate(error))?
-        {
-            let entry =
-                Entry::new(format, &fields, line).map_err(|mistake| parser.refuse::<S::Error>(mistake))?;
+        let mut add = |parser: &mut Parser<'_, '_>, entry: Entry, line| {
             parser.builder.add(&entry, line).map_err(|mistake| parser.refuse::<S::Error>(mistake))?;
             has_values |= !entry.value.is_empty();
             if !entry.has_lease {
                 first_without_lease.get_or_insert(entry.key);
+            }
+            Ok(())
+        };
+        while let Some((line, fields)) =
+            list.next_element_seed(Fields(Some(parser))).map_err(|error| parser.locate(error))?
+        {
+            let entry =
+                Entry::new(format, &fields, line).map_err(|mistake| parser.refuse::<S::Error>(mistake))?;
+            drop(fields);
+            add(parser, entry, line)?;
+            let input = parser.input;
+            input.borrow_mut().begin_entry();
+            while let Some((entry, line)) = next_buffered_entry(input, format) {
+                add(parser, entry, line)?;
             }
         }
 
@@ -225,10 +253,43 @@ impl<'de> Visitor<'de> for List<'_, '_> {
     }
 }
 
-/// Parses one key into its first line and its fields.
-struct Fields<'p, 'a>(&'p mut Parser<'a>);
+/// Passes a comma and the next entry, if that is correct and lies within the buffer. Also returns its first line.
+fn next_buffered_entry(input: &RefCell<Input<'_>>, format: Format) -> Option<(Entry, usize)> {
+    let space = |text: &[u8]| text.iter().take_while(|byte| b" \t\r\n".contains(byte)).count();
+    let mut input = input.borrow_mut();
+    // After an error, the parser reads again, and reports it.
+    let text = input.ahead().ok()?;
+    let comma = space(text);
+    let start = comma + 1 + space(text[comma..].strip_prefix(b",")?);
 
-impl<'de> DeserializeSeed<'de> for Fields<'_, '_> {
+    let mut json = serde_json::Deserializer::from_slice(&text[start..]);
+    let (_, fields) = Fields(None).deserialize(&mut json).ok()?;
+    let entry = Entry::new(format, &fields, 0).ok()?;
+    let len = json.into_iter::<Scalar>().byte_offset();
+
+    input.pass(start + 1);
+    let line = input.position.line;
+    input.pass(len - 1);
+    Some((entry, line))
+}
+
+/// Parses one key into its first line and its fields. Without a parser, all lines are 0.
+struct Fields<'p, 'a, 'f>(Option<&'p mut Parser<'a, 'f>>);
+
+impl Fields<'_, '_, '_> {
+    fn line(&self) -> usize {
+        self.0.as_ref().map_or(0, |parser| parser.position().line)
+    }
+
+    fn locate<E: fmt::Display>(&mut self, error: E) -> E {
+        match &mut self.0 {
+            Some(parser) => parser.locate(error),
+            None => error,
+        }
+    }
+}
+
+impl<'de> DeserializeSeed<'de> for Fields<'_, '_, '_> {
     type Value = (usize, Vec<Field>);
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Self::Value, D::Error> {
@@ -236,21 +297,22 @@ impl<'de> DeserializeSeed<'de> for Fields<'_, '_> {
     }
 }
 
-impl<'de> Visitor<'de> for Fields<'_, '_> {
+impl<'de> Visitor<'de> for Fields<'_, '_, '_> {
     type Value = (usize, Vec<Field>);
 
     fn expecting(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str("a key")
     }
 
-    fn visit_map<M: MapAccess<'de>>(self, mut map: M) -> Result<Self::Value, M::Error> {
-        let Fields(parser) = self;
-        let first_line = parser.position.get().line;
+    fn visit_map<M: MapAccess<'de>>(mut self, mut map: M) -> Result<Self::Value, M::Error> {
+        let first_line = self.line();
         let mut fields = Vec::new();
-        while let Some(name) = map.next_key().map_err(|error| parser.locate(error))? {
-            let line = parser.position.get().line;
-            let value: Value = map.next_value().map_err(|error| parser.locate(error))?;
-            fields.push(Field { name, value, line });
+        while let Some(name) = map.next_key().map_err(|error| self.locate(error))? {
+            let line = self.line();
+            let Scalar(value) = map.next_value().map_err(|error| self.locate(error))?;
+            if fields.len() < FIELDS_MAX {
+                fields.push(Field { name, value, line });
+            }
         }
         Ok((first_line, fields))
     }

@@ -7,7 +7,7 @@ use std::path::Path;
 const UNLIMITED_BYTES: i64 = 1 << 62;
 
 /// Returns the lowest limit of the group and its ancestors. `root` contains `proc` and `sys`.
-pub(super) fn memory_limit_bytes(root: &Path) -> Option<i64> {
+pub fn memory_limit_bytes(root: &Path) -> Option<i64> {
     let groups = read_to_string(root.join("proc/self/cgroup")).ok()?;
     groups.lines().filter_map(|line| limit_in_hierarchy(&root.join("sys/fs/cgroup"), line)).min()
 }
