@@ -103,18 +103,27 @@ impl Member {
 
     /// Adds a learner to the cluster and starts it. Does not wait until it has caught up.
     pub fn add_learner(&self) -> Result<Member> {
-        let dir = self.dir.join("learner");
+        self.add("learner", true)
+    }
+
+    /// Like [`Member::add_learner`], for a voter.
+    pub fn add_voter(&self) -> Result<Member> {
+        self.add("voter", false)
+    }
+
+    fn add(&self, name: &str, is_learner: bool) -> Result<Member> {
+        let dir = self.dir.join(name);
         let server = cluster::Member::new(&self.program.binary, &dir, Ports::free());
-        let mut learner = Member::new(self.program.clone(), &dir, server)?;
-        let add = MemberAddRequest { peer_ur_ls: vec![learner.server.peer_url()], is_learner: true };
+        let mut added = Member::new(self.program.clone(), &dir, server)?;
+        let add = MemberAddRequest { peer_ur_ls: vec![added.server.peer_url()], is_learner };
         Client::connect(self.port, 1, false)?.unary("/etcdserverpb.Cluster/MemberAdd", &add)?;
 
         let others = self.server.initial_cluster.clone().unwrap_or_else(|| self.server.entry());
-        learner.server.name = "learner".into();
-        learner.server.initial_cluster = Some(format!("{others},{}", learner.server.entry()));
-        learner.server.joins = true;
-        learner.restart()?;
-        Ok(learner)
+        added.server.name = name.into();
+        added.server.initial_cluster = Some(format!("{others},{}", added.server.entry()));
+        added.server.joins = true;
+        added.restart()?;
+        Ok(added)
     }
 
     /// Kills the learner, and removes it from the cluster and the disk.

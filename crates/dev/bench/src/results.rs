@@ -20,6 +20,8 @@ pub const SCENARIOS: &[(&str, u64, &[&str])] = &[
     ("kubernetes-max", 33, &[CPU_MICROS, "writes per second", "write, p99, ms"]),
     ("quiet", 100, &[device::BYTES, device::FLUSHES]),
     ("tools", 100, &[]),
+    ("login", 100, &[]),
+    ("growth", 100, &[]),
     ("idle", 30, &["resident, MiB"]),
     ("put-many", 40, &[CPU_MICROS, RATE]),
     ("put-one", 60, &["p50, µs"]),

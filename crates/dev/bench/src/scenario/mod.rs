@@ -15,6 +15,7 @@ mod quiet;
 mod size;
 mod stalls;
 mod tools;
+mod waits;
 mod watch;
 
 use std::path::Path;
@@ -44,6 +45,8 @@ pub enum Stage {
     Quiet,
     /// A new server with TLS.
     Tools,
+    /// A new server for each scenario, because these change it for good.
+    Waits,
     /// A new server.
     Fresh,
     /// A new cluster of three members.
@@ -67,6 +70,7 @@ pub const STAGES: &[Stage] = &[
     Stage::Distant,
     Stage::Quiet,
     Stage::Tools,
+    Stage::Waits,
     Stage::Fresh,
     Stage::Cluster,
     Stage::Flood,
@@ -79,12 +83,12 @@ pub const STAGES: &[Stage] = &[
 impl Stage {
     /// Whether the scenarios of the stage run in order on the same servers.
     pub fn is_shared(self) -> bool {
-        !matches!(self, Stage::Kubernetes | Stage::Flood | Stage::Size)
+        !matches!(self, Stage::Kubernetes | Stage::Waits | Stage::Flood | Stage::Size)
     }
 
     /// Returns the number of rounds. Slow stages have half as many.
     pub fn rounds(self, requested: usize) -> usize {
-        if matches!(self, Stage::Kubernetes | Stage::Tools | Stage::Fresh | Stage::Cluster) {
+        if matches!(self, Stage::Kubernetes | Stage::Tools | Stage::Waits | Stage::Fresh | Stage::Cluster) {
             requested
         } else {
             requested.div_ceil(2)
@@ -122,6 +126,10 @@ pub const SCENARIOS: &[Scenario] = &[
         description: "ten puts of 600 bytes per second for 20 s: bytes and flushes at the block device" },
     Scenario { name: "tools", stage: Stage::Tools, run: tools::tools,
         description: "etcdctl put and get with a client certificate; uses the etcdctl beside each etcd" },
+    Scenario { name: "login", stage: Stage::Waits, run: waits::login,
+        description: "one user logs in again and again, as each `etcdctl --user` does" },
+    Scenario { name: "growth", stage: Stage::Waits, run: waits::growth,
+        description: "one member gets a second voter, which is started at once" },
     Scenario { name: "idle", stage: Stage::Fresh, run: idle::idle,
         description: "no requests for 10 s" },
     Scenario { name: "put-many", stage: Stage::Fresh, run: kv::put_many,

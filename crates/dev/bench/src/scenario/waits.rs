@@ -1,0 +1,68 @@
+//! Waits that a person notices: a login, and the pause while a cluster gets its second voter.
+use std::time::{Duration, Instant};
+
+use proto::etcdserverpb as pb;
+
+use super::{Env, micros, quantile_ms};
+use crate::load::histogram;
+use crate::report::Figure;
+use crate::wire::{Client, Event};
+use crate::{Result, request};
+
+const LOGINS: u64 = 100;
+/// Keeps the logins below the rate from which Balsa hashes them again.
+const LOGIN_PAUSE: Duration = Duration::from_millis(10);
+const PROBE_INTERVAL: Duration = Duration::from_millis(10);
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+
+pub fn login(env: &mut Env<'_>) -> Result<Vec<Figure>> {
+    let method = |name: &str| format!("/etcdserverpb.Auth/{name}");
+    let (name, password) = ("root".to_owned(), "secret".to_owned());
+    let mut client = Client::connect(env.member.port, 1, false)?;
+    let user =
+        pb::AuthUserAddRequest { name: name.clone(), password: password.clone(), ..Default::default() };
+    client.unary(&method("UserAdd"), &user)?;
+    client.unary(
+        &method("UserGrantRole"),
+        &pb::AuthUserGrantRoleRequest { user: name.clone(), role: name.clone() },
+    )?;
+    client.unary(&method("AuthEnable"), &pb::AuthEnableRequest {})?;
+
+    let (login, mut latency) = (pb::AuthenticateRequest { name, password }, histogram()?);
+    client.unary(&method("Authenticate"), &login)?;
+    let before = env.member.cost()?;
+    for _ in 0..env.options.scaled(LOGINS) {
+        std::thread::sleep(LOGIN_PAUSE);
+        let start = Instant::now();
+        client.unary(&method("Authenticate"), &login)?;
+        latency.saturating_record(start.elapsed().as_nanos() as u64);
+    }
+    let cpu_ms = micros((env.member.cost()? - before).cpu) / 1e3 / latency.len() as f64;
+    Ok(vec![
+        Figure::less("repeated login, server CPU, ms", cpu_ms),
+        Figure::less("repeated login, p50, ms", quantile_ms(&latency, 0.5)),
+    ])
+}
+
+/// The probes do not wait for each other, because one can be stuck until its timeout.
+pub fn growth(env: &mut Env<'_>) -> Result<Vec<Figure>> {
+    let mut client = Client::connect(env.member.port, 1, true)?;
+    let put = prost::Message::encode_to_vec(&pb::PutRequest { key: "growth".into(), ..Default::default() });
+    let start = Instant::now();
+    env.followers.push(env.member.add_voter()?);
+
+    let mut events = Vec::new();
+    for probe in 0.. {
+        client.call(0, request::PUT, probe, &put, true);
+        client.poll_until(Instant::now() + PROBE_INTERVAL, &mut events)?;
+        if events.drain(..).any(|event| matches!(event, Event::Message { .. })) {
+            break;
+        }
+        if start.elapsed() > PAUSE_MAX {
+            return Err(format!("no write succeeded for {PAUSE_MAX:?} after the member was added").into());
+        }
+    }
+    let pause = start.elapsed();
+    env.followers.iter_mut().try_for_each(crate::member::Member::wait_healthy)?;
+    Ok(vec![Figure::less("from `member add` to the next write, ms", micros(pause) / 1e3)])
+}
