@@ -126,6 +126,12 @@ impl Builder {
         self
     }
 
+    /// Sets whether a repeated login needs no hash, like `--password-cache`.
+    pub fn password_cache(mut self, is_enabled: bool) -> Builder {
+        self.config.password_cache = is_enabled;
+        self
+    }
+
     /// Sets the patch number of the emulated version, like the 16 in `--emulated-version=3.5.16`.
     pub fn emulated_patch(mut self, patch: u32) -> Builder {
         self.config.emulated_patch = patch;

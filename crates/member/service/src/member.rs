@@ -14,7 +14,7 @@ use crate::audit::AuditLog;
 use crate::leases::Forwarder;
 use crate::quotas::{Quotas, RecentSpaceUse};
 use crate::repetitions::Repetitions;
-use crate::tokens::Tokens;
+use crate::tokens::{Passwords, Tokens};
 use crate::trace::{Span, Traced, Tracer};
 use crate::traffic::Traffic;
 
@@ -25,6 +25,7 @@ const SNAPSHOTS_MAX: usize = 64;
 pub struct Member {
     engine: Arc<Engine>,
     pub(crate) tokens: Arc<Tokens>,
+    pub(crate) passwords: Passwords,
     pub(crate) audit: Option<AuditLog>,
     pub(crate) tracer: Option<Arc<Tracer>>,
     /// They add routes for peers, metrics, and fields of the health page.
@@ -49,13 +50,14 @@ impl Deref for Member {
     }
 }
 
-/// Runs the tasks of the engine whose requests are traced like those of clients, and ages the counts of the load.
+/// Runs the tasks of the engine whose requests are traced like those of clients, and ages the counts of the load
+/// and the remembered passwords.
 impl Feature for Member {
     fn run(self: Arc<Self>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let leases = task::lease::run(self.engine.clone(), |request| self.root_span(request));
             let compactions = task::compact::run(self.engine.clone(), |request| self.root_span(request));
-            tokio::join!(leases, compactions, self.traffic.run());
+            tokio::join!(leases, compactions, self.traffic.run(), self.passwords.run());
         })
     }
 }
@@ -76,6 +78,7 @@ impl Member {
             space: RecentSpaceUse::default(),
             engine: engine.clone(),
             tokens,
+            passwords: Passwords::new(),
             audit,
             tracer,
             features,

@@ -23,6 +23,8 @@ pub struct Settings {
     pub emulated_patch: u32,
     /// The file that lists the wanted members, or empty.
     pub members_file: String,
+    /// Whether a password that was just verified is accepted again without a hash.
+    pub password_cache: bool,
     /// Limits on the space of prefixes, as lists of `PATTERN=LIMIT`.
     pub prefix_quota: Vec<String>,
     /// The file in which a person accepts a rescue, or empty.
@@ -46,6 +48,7 @@ impl From<Config> for Settings {
             drop_v2_keys: false,
             emulated_patch: 0,
             members_file: String::new(),
+            password_cache: true,
             prefix_quota: Vec::new(),
             rescue_file: String::new(),
             root_password: String::new(),

@@ -210,6 +210,8 @@ pub(super) static FLAGS: &[Flag] = &[
         "Lifetime of simple tokens in seconds; 0 for 300."),
     flag("bcrypt-cost", Auth, Uint(|d| &mut d.config.bcrypt_cost), Supported,
         "bcrypt cost of password hashes: 4 to 31."),
+    flag("password-cache", Auth, Bool(|d| &mut d.config.password_cache), Supported,
+        "Remember verified passwords as digests in memory for up to five minutes, so that a repeated login needs no hash (docs/security.md). Balsa only."),
     flag("root-password-file", Auth, Text(|d| &mut d.config.root_password_file), Supported,
         "On a new cluster, create the user root with the password in this file, and enable authentication and RBAC before serving clients (docs/security.md). Balsa only."),
     flag("root-password", Auth, Text(|d| &mut d.config.root_password), Supported,

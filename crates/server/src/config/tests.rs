@@ -483,6 +483,7 @@ fn flag_list_has_all_flags_of_etcd() {
             "fast-failover",
             "members-file",
             "memory-limit-bytes",
+            "password-cache",
             "prefix-quota",
             "rescue-file",
             "root-password",

@@ -115,6 +115,7 @@ functions! {
     Builder::join(this: Builder, members: &str) -> Builder;
     Builder::drop_v2_keys(this: Builder, drops: bool) -> Builder;
     Builder::emulated_patch(this: Builder, patch: u32) -> Builder;
+    Builder::password_cache(this: Builder, is_enabled: bool) -> Builder;
     Builder::avoid_leadership(this: Builder, avoids: bool) -> Builder;
     Builder::prefix_quota(this: Builder, limits: &str) -> Builder;
     Builder::configure(this: Builder, change: impl FnOnce(&mut Config)) -> Builder;

@@ -15,6 +15,8 @@ mod lifecycle;
 mod limits;
 mod log_lines;
 mod log_outputs;
+#[cfg(target_os = "linux")]
+mod logins;
 mod profiles;
 mod retention;
 mod root_password;

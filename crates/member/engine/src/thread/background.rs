@@ -1,6 +1,7 @@
 //! Thread pool for work that takes long: long reads, hashes of the whole store, hashes of passwords, snapshots.
 //!
-//! The threads have a low scheduling priority, so that they do not delay the threads that process requests.
+//! The threads have a low scheduling priority, so that they do not delay the threads that process requests. One hash
+//! of a password at a time has normal priority, because a client waits for it, and other programs may keep the cores busy.
 //!
 //! Work for clients and peers runs in a [`WorkLimit`], which limits how many requests of one kind run at a time, and
 //! keeps one place free of any single connection. Clients take turns, however many connections they have. Work of the
@@ -36,6 +37,8 @@ const STOP_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 /// Threads for long work, started on demand.
 pub struct Background {
     pool: Pool,
+    /// Has normal priority.
+    foreground: Pool,
     /// Reads that would block an event loop for too long.
     pub reads: WorkLimit,
     /// Hashes for clients.
@@ -53,6 +56,8 @@ pub struct Background {
 /// Limits the concurrency of one kind of work: in total, and for each connection.
 pub struct WorkLimit {
     slots: Arc<Gate>,
+    /// The places with normal priority.
+    foreground: Arc<Semaphore>,
     hasher: RandomState,
     connection_slots: usize,
     /// The places of each connection with running or waiting work, and of some idle ones.
@@ -96,22 +101,26 @@ impl Background {
         };
         let pool = Pool::new("background", lower_priority);
         pool.reserve_thread()?;
+        let foreground = Pool::new("password", || {});
+        foreground.reserve_thread()?;
         let cpus = crate::resources::cpus();
         let limit = |slots: usize| WorkLimit::new(slots.max(SLOTS_MIN));
         Ok(Background {
             pool,
+            foreground,
             reads: limit(cpus),
             hashes: limit(cpus / CPUS_PER_SCAN),
             peer_hashes: limit(cpus / CPUS_PER_SCAN),
             signatures: limit(cpus),
             // Go's client logs in for each of its streams, so one connection may need all cores.
-            passwords: limit(cpus + 1),
+            passwords: WorkLimit { foreground: Arc::new(Semaphore::new(1)), ..limit(cpus + 1) },
             scrapes: limit(cpus / CPUS_PER_SCAN),
         })
     }
 
     /// Drops the work that has not begun, and waits for the rest, but not for a disk that hangs.
     pub fn stop(&self) {
+        self.foreground.close();
         self.pool.close();
         self.pool.drain(STOP_TIMEOUT);
     }
@@ -151,9 +160,11 @@ impl Background {
         let place = limit.wait_for_place(flow, remote).await?;
         let waiting = Arc::new(());
         let cancellation = Cancellation(Arc::downgrade(&waiting));
-        let done = self.run(move || {
+        let priority = limit.foreground.clone().try_acquire_owned().ok();
+        let pool = if priority.is_some() { &self.foreground } else { &self.pool };
+        let done = pool.run(move || {
             // The place is held until the work is done, even if the caller no longer waits.
-            let _place = place;
+            let _held = (priority, place);
             work(&cancellation)
         });
         let done = done.await;
@@ -182,6 +193,7 @@ impl WorkLimit {
         let slots = Gate::new(Limits { window: slots as u64 * SLOT.cost, reserve: 0, queue_bytes: u64::MAX });
         WorkLimit {
             slots: Arc::new(slots),
+            foreground: Arc::new(Semaphore::new(0)),
             connection_slots,
             hasher: RandomState::new(),
             connections: Mutex::default(),
@@ -236,6 +248,22 @@ mod tests {
         }
         (3..1000).for_each(|id| drop(background.reads.connection(Remote::Unix(id))));
         assert!(background.reads.connections.lock().len() < 10, "idle connections are removed");
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn one_hash_of_a_password_at_a_time_has_normal_priority() {
+        let nice = || rustix::process::getpriority_process(None).unwrap();
+        let (background, both) = (Background::new().unwrap(), Arc::new(std::sync::Barrier::new(2)));
+        let hash = || {
+            let both = both.clone();
+            background.run_for(None, &background.passwords, move |_| (both.wait(), nice()).1)
+        };
+        let expected = (Some(nice()), Some((nice() + NICE).min(19)));
+        for _ in 0..2 {
+            assert_eq!(tokio::join!(biased; hash(), hash()), expected);
+        }
+        assert_eq!(background.run_for(None, &background.reads, move |_| nice()).await, expected.1);
     }
 
     #[tokio::test]

@@ -231,9 +231,12 @@ async fn check_password(call: &Call, request: &pb::AuthenticateRequest) -> Resul
         );
         return Err(status::AUTH_FAILED);
     }
-    let given = request.password.clone();
-    let verified = run_hash(call, move || bcrypt::verify(given, &stored)).await?;
-    if verified.unwrap_or(false) {
+    let (member, given) = (call.member.clone(), request.password.clone());
+    let verify = move || match member.config().password_cache && !member.tokens.are_many() {
+        true => member.passwords.verify(&given, &stored),
+        false => bcrypt::verify(given, &stored).unwrap_or(false),
+    };
+    if run_hash(call, verify).await? {
         return Ok(auth.revision);
     }
     log::info!("invalid password", "user-name" = &request.name);

@@ -1,6 +1,7 @@
 //! Auth tokens: issued by `Authenticate`, and sent by clients with each request.
 
 mod jwt;
+mod passwords;
 mod simple;
 
 use std::fmt::Write;
@@ -14,8 +15,13 @@ use settings::{Config, auth_token};
 use sha2::{Digest, Sha256};
 use store::TokenChange;
 
+pub(crate) use passwords::Passwords;
+
 /// Length of a token's fingerprint in log lines, in hex digits.
 const FINGERPRINT_DIGITS: usize = 12;
+
+/// From this number of simple tokens on, only the cost of a hash limits further ones. They take about 15 MB.
+const CHEAP_TOKENS_MAX: usize = 50_000;
 
 /// The type of tokens that `--auth-token` configures.
 pub enum Tokens {
@@ -50,6 +56,11 @@ impl Tokens {
     /// other types.
     pub fn prefix(&self) -> String {
         if matches!(self, Tokens::Simple(_)) { simple::prefix() } else { String::new() }
+    }
+
+    /// Returns whether so many tokens are stored that logins must not be cheap.
+    pub fn are_many(&self) -> bool {
+        matches!(self, Tokens::Simple(simple) if simple.has_at_least(CHEAP_TOKENS_MAX))
     }
 
     /// Whether tokens are signed. Signing is slow and should not run on an event loop.

@@ -32,9 +32,9 @@ struct Table {
 }
 
 impl Table {
-    /// Checks a few tokens. More are checked than added, so expired ones cannot pile up.
-    fn remove_some_expired(&mut self, now: Instant) {
-        for _ in 0..3 {
+    /// Checks the next `count` tokens, and removes those that have expired.
+    fn remove_expired(&mut self, count: usize, now: Instant) {
+        for _ in 0..count {
             let Some(prefix) = self.rotation.pop_front() else { return };
             if self.tokens.get(&prefix).is_some_and(|token| token.expires > now) {
                 self.rotation.push_back(prefix);
@@ -65,10 +65,21 @@ impl Simple {
         };
         let now = Instant::now();
         let mut table = self.table.lock();
-        table.remove_some_expired(now);
+        // More tokens are checked than added, so expired ones cannot pile up.
+        table.remove_expired(3, now);
         table.rotation.push_back(prefix.to_owned());
         table.by_user.entry(user.to_owned()).or_default().insert(prefix.to_owned());
         table.tokens.insert(prefix.to_owned(), Token { user: user.to_owned(), expires: now + self.ttl });
+    }
+
+    /// Returns whether at least `count` tokens are stored. If so, it removes some that have expired, for the next call.
+    pub fn has_at_least(&self, count: usize) -> bool {
+        let mut table = self.table.lock();
+        let has_count = table.tokens.len() >= count;
+        if has_count {
+            table.remove_expired(count / 16, Instant::now());
+        }
+        has_count
     }
 
     /// Removes all tokens of a user.
@@ -155,6 +166,15 @@ mod tests {
         (0..1000).for_each(|n| tokens.grant("alice", &format!("t{n}.1")));
         let table = tokens.table.lock();
         assert_eq!([table.tokens.len(), table.by_user["alice"].len(), table.rotation.len()], [1; 3]);
+    }
+
+    #[test]
+    fn many_tokens_stop_counting_once_they_have_expired() {
+        let tokens = Simple::new(Duration::from_secs(3600));
+        (0..64).for_each(|n| tokens.grant("alice", &format!("t{n}.1")));
+        assert_eq!([64, 64, 65].map(|count| tokens.has_at_least(count)), [true, true, false]);
+        tokens.table.lock().tokens.values_mut().for_each(|token| token.expires = Instant::now());
+        assert_eq!([64, 64].map(|count| tokens.has_at_least(count)), [true, false]);
     }
 
     #[tokio::test]
