@@ -507,13 +507,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
     fn send_frame(&mut self, stream: StreamId, frame: Option<Frame>) -> bool {
         let Some(open) = self.streams.get_mut(&stream) else { return false };
         let trailers = match frame.map(Frame::into_data) {
-            Some(Ok(mut bytes)) => {
+            Some(Ok(bytes)) => {
                 if let Some(headers) = open.unsent_headers.take() {
                     self.connection.send_headers(stream, headers);
                 }
-                while !bytes.is_empty() {
-                    let len = open.message_ends.as_mut().map_or(bytes.len(), |ends| ends.advance(&bytes));
-                    self.connection.send_data(stream, bytes.split_to(len));
+                match &mut open.message_ends {
+                    Some(ends) => self.connection.send_pieces(stream, bytes, |rest| ends.advance(rest)),
+                    None => self.connection.send_data(stream, bytes),
                 }
                 return true;
             }

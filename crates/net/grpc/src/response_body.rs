@@ -176,7 +176,7 @@ impl Batch {
         head(&mut self.open);
         for piece in rest {
             if piece.len() < ZERO_COPY_MIN_BYTES {
-                self.open.put_slice(piece);
+                self.open.extend_from_slice(piece);
             } else {
                 self.pieces.push(self.open.split().freeze());
                 self.pieces.push(piece.clone());
@@ -276,8 +276,9 @@ fn framed_len(len: usize) -> usize {
 
 /// Writes a gRPC frame header: the flag for uncompressed messages, and the length.
 fn put_frame_header(out: &mut impl BufMut, len: usize) {
-    out.put_u8(0);
-    out.put_u32(u32::try_from(len).unwrap_or(u32::MAX));
+    let mut header = [0; FRAME_HEADER_BYTES];
+    header[1..].copy_from_slice(&u32::try_from(len).unwrap_or(u32::MAX).to_be_bytes());
+    out.put_slice(&header);
 }
 
 /// A response body.

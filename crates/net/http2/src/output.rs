@@ -6,7 +6,7 @@ use std::io::IoSlice;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 /// Minimum length of pieces that are not copied.
-const SPLICE_BYTES: usize = 4 * 1024;
+pub(crate) const SPLICE_BYTES: usize = 4 * 1024;
 
 /// Maximum capacity that is kept when the buffer is empty.
 const KEPT_BYTES: usize = 64 * 1024;
@@ -33,6 +33,14 @@ impl Output {
         let before = self.open.len();
         write(&mut self.open);
         self.len += self.open.len() - before;
+    }
+
+    /// Makes room for `bytes` more, without moving much of what was written before.
+    pub fn reserve(&mut self, bytes: usize) {
+        if self.open.len() >= SPLICE_BYTES && self.open.capacity() - self.open.len() < bytes {
+            self.pieces.push_back(std::mem::take(&mut self.open).freeze());
+        }
+        self.open.reserve(bytes);
     }
 
     /// Appends `bytes`, without copying them if they are long.

@@ -1,11 +1,11 @@
 //! Sends responses to the client.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::{Connection, TableSize};
 use crate::frame::{self, PAYLOAD_MAX, Reason};
 use crate::hpack;
-use crate::output::Output;
+use crate::output::{Output, SPLICE_BYTES};
 use crate::stream::{Part, StreamId};
 
 /// Number of recently reset streams on which late frames are ignored.
@@ -39,6 +39,42 @@ impl Connection {
             put_data(&mut self.output, id, bytes);
         } else {
             self.enqueue(id, Part::Data(bytes));
+        }
+    }
+
+    /// Like [`Connection::send_data`], but begins a frame at each piece. `piece_len` gets what follows the last piece,
+    /// and returns the length of the next one, which is 0 only if nothing follows.
+    pub fn send_pieces(&mut self, id: StreamId, mut bytes: Bytes, mut piece_len: impl FnMut(&[u8]) -> usize) {
+        let Some(stream) = self.streams.get_mut(&id).filter(|stream| !stream.local_closed) else { return };
+        let window = (self.send_window_initial + stream.send_credit).min(self.send_window);
+        let is_ready = stream.waiting.is_empty() && self.output.len() < self.output_max;
+
+        // Fast path for the events of many watchers: short pieces are copied, without a reference count for each.
+        let mut copied = 0;
+        let mut len = piece_len(&bytes);
+        if is_ready && bytes.len() as i64 <= window.min(self.output_max as i64) {
+            if len < SPLICE_BYTES.min(bytes.len()) {
+                // An eighth is enough for the heads of all but the shortest pieces.
+                self.output.reserve(bytes.len() + bytes.len() / 8);
+            }
+            while (1..SPLICE_BYTES).contains(&len) {
+                self.output.put(|out| {
+                    frame::put_head(out, len, frame::DATA, 0, id);
+                    out.extend_from_slice(&bytes[copied..copied + len]);
+                });
+                copied += len;
+                len = piece_len(&bytes[copied..]);
+            }
+            stream.send_credit -= copied as i64;
+            self.send_window -= copied as i64;
+            self.output.data_bytes += copied as u64;
+            self.output.has_response_frames |= copied > 0;
+        }
+
+        bytes.advance(copied);
+        while len > 0 {
+            self.send_data(id, bytes.split_to(len));
+            len = piece_len(&bytes);
         }
     }
 

@@ -332,3 +332,29 @@ proptest! {
         prop_assert_eq!(client.server.streams(), 0);
     }
 }
+
+#[test]
+fn pieces_begin_their_frames_and_respect_the_windows() {
+    let mut client = Client::new(LIMITS);
+    client.send(&request(1));
+    client.server.send_headers(1, &[0x88]);
+    // Each piece consists of its length in hundreds.
+    let send = |client: &mut Client, lens: &[u8]| {
+        let body = Vec::from_iter(lens.iter().flat_map(|len| vec![*len; usize::from(*len) * 100]));
+        client
+            .server
+            .send_pieces(1, body.into(), |rest| rest.first().map_or(0, |len| usize::from(*len) * 100));
+    };
+    let lens = |client: &mut Client| {
+        Vec::from_iter(
+            client.frames().iter().filter(|frame| frame.kind == DATA).map(|frame| frame.payload.len()),
+        )
+    };
+    send(&mut client, &[1, 2, 50, 3]);
+    send(&mut client, &[30; 19]);
+    assert_eq!(lens(&mut client), [&[100, 200, 5000, 300], &[3000; 19][..]].concat());
+    send(&mut client, &[20, 20, 1]);
+    assert_eq!(lens(&mut client), [2000, 935]);
+    client.send(&[window_update(0, 10_000), window_update(1, 10_000)].concat());
+    assert_eq!(lens(&mut client), [1065, 100]);
+}
