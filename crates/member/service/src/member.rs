@@ -107,9 +107,7 @@ impl Member {
         token: impl FnOnce() -> Option<&'a str>,
         certificate: Option<&tls::ClientCertificate>,
     ) -> Result<AuthInfo, Status> {
-        if self.applied().index() < self.leadership().access_index() {
-            Box::pin(self.apply_as_leader(self.leadership().access_index())).await?;
-        }
+        self.apply_access_changes().await?;
         if !self.store().is_auth_enabled() {
             return Ok(AuthInfo::default());
         }
@@ -129,6 +127,15 @@ impl Member {
             .resolve(token, self.applied(), caught_up, revision)
             .await
             .ok_or(status::INVALID_AUTH_TOKEN)
+    }
+
+    /// Waits until this member has applied the changes of users and roles that others may have confirmed.
+    #[inline]
+    pub(crate) async fn apply_access_changes(&self) -> Result<(), Status> {
+        if self.applied().index() < self.leadership().access_index() {
+            Box::pin(self.apply_as_leader(self.leadership().access_index())).await?;
+        }
+        Ok(())
     }
 
     /// Begins the span of a request that this member makes itself.

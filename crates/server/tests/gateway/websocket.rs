@@ -89,6 +89,32 @@ async fn token_comes_from_the_subprotocol_or_a_cookie() {
     }
 }
 
+#[tokio::test]
+#[ignore = "slow: waits for timers"]
+async fn socket_and_chunked_request_outlast_their_token() {
+    let gateway = Gateway::start(&crate::harness::balsa(), Plain, &["--auth-token-ttl=3"]);
+    let token = gateway.enable_auth().await;
+    let (cookie, authorization) = (format!("token={token}"), [("authorization", token.as_str())]);
+    let mut socket = open(&gateway, "/v3/watch", &[("cookie", &cookie)]).await.expect("an upgrade");
+    let mut chunked = gateway.endpoint.begin_with("/v3/watch", &authorization).await;
+    assert_eq!(ask(&mut socket, watch("a")).await, json!({"created": true}));
+    chunked.write(&watch("a")).await;
+    gateway.result(&mut chunked).await;
+
+    // Each use extends the token.
+    eventually_async("the token has expired", async || {
+        tokio::time::sleep(std::time::Duration::from_secs(5)).await;
+        let mut range =
+            gateway.endpoint.send("POST", "/v3/kv/range", &authorization, br#"{"key":"YQ=="}"#).await;
+        range.head().await.status == 401
+    })
+    .await;
+    let created = json!({"watch_id": "1", "created": true});
+    assert_eq!(ask(&mut socket, watch("b")).await, created);
+    chunked.write(&watch("b")).await;
+    assert_eq!(gateway.result(&mut chunked).await, created);
+}
+
 /// A page of any web site can open a WebSocket, whatever `--cors` says.
 #[tokio::test]
 async fn other_routes_cannot_be_read_through_a_websocket() {

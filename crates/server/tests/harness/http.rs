@@ -59,7 +59,11 @@ impl Endpoint {
 
     /// Sends the head of a POST request, whose body follows with [`Exchange::write`].
     pub async fn begin(&self, path: &str) -> Exchange {
-        self.open("POST", path, &[], None).await
+        self.begin_with(path, &[]).await
+    }
+
+    pub async fn begin_with(&self, path: &str, headers: &[(&str, &str)]) -> Exchange {
+        self.open("POST", path, headers, None).await
     }
 
     async fn open(&self, method: &str, path: &str, headers: &[(&str, &str)], len: Option<usize>) -> Exchange {

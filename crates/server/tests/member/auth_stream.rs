@@ -1,9 +1,13 @@
 //! Changes of users and roles during long requests. A request continues if it is still permitted, and otherwise ends
 //! with the auth error.
 
-use crate::harness::grpc::{CallStatus, Connection, ResponseStream};
+use std::time::Duration;
+
+use crate::harness::grpc::{CallStatus, Connection, Requests, ResponseStream};
+use crate::harness::server::eventually_async;
 use crate::harness::{Member, Ports, balsa, client_options};
 use client::{Client, Options};
+use prost::Message as _;
 use proto::authpb::Permission;
 use proto::etcdserverpb as pb;
 use proto::mvccpb::Event;
@@ -89,14 +93,16 @@ impl Cluster {
 
     /// Opens a watch on `k`, and waits until it is created.
     async fn watch(&self, token: Option<&str>) -> ResponseStream {
-        let create = pb::WatchCreateRequest { key: "k".into(), ..Default::default() };
-        let request =
-            pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) };
-        let mut watch = self.connection.call("/etcdserverpb.Watch/Watch", token, &request).await;
+        let mut watch = self.connection.call("/etcdserverpb.Watch/Watch", token, &watch_request()).await;
         let created: pb::WatchResponse = watch.next().await.expect("a response");
         assert!(created.created && !created.canceled, "{created:?}");
         watch
     }
+}
+
+fn watch_request() -> pb::WatchRequest {
+    let create = pb::WatchCreateRequest { key: "k".into(), ..Default::default() };
+    pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) }
 }
 
 /// Reads a Snapshot stream until its end. Returns the number of snapshot bytes and the final status.
@@ -215,6 +221,110 @@ async fn watch_is_canceled_with_the_reason_when_its_permission_is_revoked() {
     }
 }
 
+/// A stream of watches and one of renewals, which were opened with one token.
+struct OpenStreams {
+    watches: (Requests, ResponseStream),
+    renewals: (Requests, ResponseStream),
+}
+
+impl OpenStreams {
+    const LEASE: i64 = 7;
+
+    async fn open(cluster: &Cluster, token: &str) -> OpenStreams {
+        let open =
+            async |path, request: Vec<u8>| cluster.connection.open_stream(path, Some(token), &request).await;
+        OpenStreams {
+            watches: open("/etcdserverpb.Watch/Watch", watch_request().encode_to_vec()).await,
+            renewals: open("/etcdserverpb.Lease/LeaseKeepAlive", OpenStreams::renewal()).await,
+        }
+    }
+
+    fn renewal() -> Vec<u8> {
+        pb::LeaseKeepAliveRequest { id: OpenStreams::LEASE }.encode_to_vec()
+    }
+
+    /// Returns the errors of the last new watcher and of the last renewal, which are empty after a success.
+    async fn errors(&mut self) -> [String; 2] {
+        let created = loop {
+            let response: pb::WatchResponse = self.watches.1.next().await.expect("a response");
+            if response.created {
+                break response;
+            }
+        };
+        let renewed = self.renewals.1.next::<pb::LeaseKeepAliveResponse>().await;
+        assert!(renewed.iter().all(|renewed| renewed.ttl == 600), "{renewed:?}");
+        [created.cancel_reason, renewed.err().map(|status| status.text).unwrap_or_default()]
+    }
+
+    async fn ask(&mut self) -> [String; 2] {
+        self.watches.0.send(&watch_request().encode_to_vec(), false).expect("sent");
+        self.renewals.0.send(&OpenStreams::renewal(), false).expect("sent");
+        self.errors().await
+    }
+}
+
+#[tokio::test]
+#[ignore = "slow: waits for timers"]
+async fn open_streams_outlast_their_token_but_not_the_access() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let secret = dir.path().join("secret");
+    std::fs::write(&secret, "jwt signing key").expect("a key file");
+    let signed = format!("--auth-token=jwt,sign-method=HS256,ttl=4s,priv-key={}", secret.display());
+    let logged_out = [LOGGED_OUT_WATCH, "etcdserver: invalid auth token"];
+
+    for kind in ["--auth-token-ttl=4", &signed] {
+        let cluster = Cluster::start(&[&FLAGS[..], &[kind]].concat()).await;
+        let (root, lease) = (&cluster.root, OpenStreams::LEASE);
+        root.lease_grant(pb::LeaseGrantRequest { id: lease, ttl: 600 }).await.expect("a lease");
+        root.put(pb::PutRequest { key: "k1".into(), lease, ..Default::default() }).await.expect("a key");
+        let token = cluster.token("u").await;
+        let mut streams = Vec::new();
+        for _ in 0..2 {
+            let mut open = OpenStreams::open(&cluster, &token).await;
+            assert_eq!(open.errors().await, ["", ""], "{kind}");
+            streams.push(open);
+        }
+
+        cluster.change_something_else().await;
+        assert_eq!(streams[0].ask().await, ["", ""], "{kind}");
+        eventually_async("a new stream is refused", async || {
+            tokio::time::sleep(Duration::from_secs(6)).await;
+            OpenStreams::open(&cluster, &token).await.errors().await == logged_out
+        })
+        .await;
+        cluster.change_something_else().await;
+        for open in &mut streams {
+            assert_eq!(open.ask().await, ["", ""], "{kind}");
+        }
+
+        cluster.revoke_role("u", "reader").await;
+        assert_eq!(streams[0].ask().await, [DENIED_WATCH, DENIED], "{kind}");
+        cluster.ensure_users_and_roles().await;
+        assert_eq!(streams[1].ask().await, ["", ""], "{kind}");
+        let (name, password) = ("u".into(), "p".into());
+        let request = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
+        root.user_change_password(request).await.expect("changed");
+        assert_eq!(streams[1].ask().await, logged_out, "{kind}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "slow: waits for timers"]
+async fn renewals_extend_a_simple_token() {
+    let cluster = Cluster::start(&[&FLAGS[..], &["--auth-token-ttl=5"]].concat()).await;
+    let lease = pb::LeaseGrantRequest { id: OpenStreams::LEASE, ttl: 600 };
+    cluster.root.lease_grant(lease).await.expect("a lease");
+    let token = cluster.token("u").await;
+    let mut streams = OpenStreams::open(&cluster, &token).await;
+    streams.errors().await;
+    for _ in 0..16 {
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        streams.renewals.0.send(&OpenStreams::renewal(), false).expect("sent");
+        streams.renewals.1.next::<pb::LeaseKeepAliveResponse>().await.expect("renewed");
+    }
+    cluster.watch(Some(&token)).await;
+}
+
 #[tokio::test]
 async fn watch_without_a_user_is_canceled_when_auth_is_enabled() {
     let cluster = Cluster::start(&FLAGS).await;
@@ -280,7 +390,7 @@ async fn pending_locks_and_campaigns_continue_after_auth_changes_if_still_permit
         assert_eq!(leader(&mut observer).await, Err(denied));
         // The keys of canceled requests are removed, so that they do not block others.
         let all = pb::RangeRequest { key: "k".into(), range_end: "l".into(), ..Default::default() };
-        crate::harness::server::eventually_async("only the holder's keys", async || {
+        eventually_async("only the holder's keys", async || {
             cluster.root.range(all.clone()).await.expect("keys").kvs.iter().all(|kv| kv.lease == 2)
         })
         .await;

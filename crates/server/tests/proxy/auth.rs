@@ -6,6 +6,7 @@ use proto::etcdserverpb::*;
 
 use crate::harness::http::Endpoint;
 use crate::harness::http_get;
+use crate::harness::server::eventually_async;
 use crate::proxy::fixture::{Setup, connect, put, watch_of};
 use crate::proxy::watches::Stream;
 
@@ -104,4 +105,23 @@ async fn watchers_continue_after_the_token_of_the_first_one_has_become_invalid()
     let revision = put(&root, "open", "").await;
     assert_eq!(second.revisions_until(revision).await, [revision]);
     assert_eq!(third.revisions_until(revision).await, [revision]);
+}
+
+#[tokio::test]
+#[ignore = "slow: waits for timers"]
+async fn expired_token_serves_its_open_stream_and_no_new_one() {
+    let setup = Setup::with_member(&[("auth-token-ttl", "3")], &[]);
+    let (port, root) = (setup.proxy.port, enable_auth(&setup).await);
+    let token = token(&root, "root").await;
+    let (mut open, _) = Stream::open(port, Some(&token), watch_of("a")).await;
+    eventually_async("the token has expired", async || {
+        tokio::time::sleep(std::time::Duration::from_secs(5)).await;
+        Stream::open(setup.member.ports.client, Some(&token), watch_of("a")).await.1.canceled
+    })
+    .await;
+
+    let created = open.ask(watch_request::RequestUnion::CreateRequest(watch_of("b"))).await;
+    assert!(created.created && !created.canceled, "{created:?}");
+    let (_, refusal) = Stream::open(port, Some(&token), watch_of("a")).await;
+    assert!(refusal.cancel_reason.ends_with("invalid auth token"), "{refusal:?}");
 }

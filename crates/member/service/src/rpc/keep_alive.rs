@@ -148,11 +148,14 @@ async fn check(
         let span = call.span.child(&request);
         let auth_info = match &user {
             Some(auth_info) => auth_info,
-            None => user.insert(call.user().await?),
+            None => user.insert(call.stream_user().await?.0),
         };
         let store = call.member.store();
         store
-            .check(auth_info.identity(), |permission| permission.lease_keys_write(request.id))
+            .check(auth_info.identity(), |permission| {
+                permission.user()?;
+                permission.lease_keys_write(request.id)
+            })
             .or_status()?;
         permitted.push((KeepAlive::of(request.id), span));
     }

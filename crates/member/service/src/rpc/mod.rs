@@ -17,6 +17,7 @@ pub mod keep_alive;
 pub mod kv;
 pub mod lease;
 mod lock;
+mod login;
 mod maintenance;
 mod memory;
 mod older_members;
@@ -79,6 +80,8 @@ pub struct Call {
     pub remote: Remote,
     /// The client certificate, if it identifies the user.
     pub certificate: Option<Arc<tls::ClientCertificate>>,
+    /// Set for a stream of watches or renewals that has a token.
+    login: Option<Arc<login::Login>>,
     /// Whether the call came through the JSON gateway.
     pub uses_gateway: bool,
     /// The record of the call in the audit log.
@@ -295,6 +298,7 @@ fn run(
         meter: meter.clone(),
         remote,
         certificate: client.certificate.clone().filter(|_| !client.uses_gateway),
+        login: None,
         uses_gateway,
         audited: audited.clone(),
         span,
@@ -540,7 +544,7 @@ where
 
 /// Runs a handler that reads and writes a stream of messages. The transport polls it directly, without a separate task.
 fn bidi_stream<H>(
-    call: Call,
+    mut call: Call,
     messages: Messages,
     begin: impl FnOnce(Call, Messages) -> H,
 ) -> StreamResponseFuture
@@ -550,6 +554,7 @@ where
     if steer::refuses_watch(&call) {
         return Box::pin(ready(StreamResponse::Status(status::SICK)));
     }
+    call.login = login::Login::begin(&call);
     let mut eviction = steer::eviction(&call);
     let meter = call.meter.clone();
     let mut end = StreamEnd::of(&call);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Instant;
 
-use bytes::{BufMut, Bytes};
+use bytes::Bytes;
 use engine::AuthInfo;
 use engine::status::{self, OrStatus, Status};
 use engine::thread::watch::{Responses, WatchSender};
@@ -208,8 +208,11 @@ async fn create(
 }
 
 async fn session(call: &Call) -> Result<(AuthInfo, Session), Status> {
-    let auth_info = call.auth_info().await?;
-    let session = call.member.store().begin_session(auth_info.identity()).or_status()?;
+    let (auth_info, of_stream) = call.stream_user().await?;
+    let session = match of_stream {
+        Some(session) => session,
+        None => call.member.store().begin_session(auth_info.identity()).or_status()?,
+    };
     Ok((auth_info, session))
 }
 
@@ -314,7 +317,7 @@ fn encode_shared(
         if id != 0 {
             encoding::int64::encode(WATCH_ID_TAG, &id, &mut head);
         }
-        batch.add(head.len(), |out| out.put_slice(&head), events);
+        batch.add(head.len(), |out| out.extend_from_slice(&head), events);
     }
 }
 

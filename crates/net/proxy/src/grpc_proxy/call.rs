@@ -72,7 +72,7 @@ pub fn serve(proxy: &Arc<Proxy>, head: &Head, body: RequestBody, client: &Client
     match method.info().kind {
         Kind::Unary => Box::pin(forward::unary(call, messages)),
         Kind::ServerStream => Box::pin(forward::server_stream(call, messages)),
-        Kind::BidiStream if method == Method::Watch => Box::pin(ready(watch::serve(call, messages))),
+        Kind::BidiStream if method == Method::Watch => Box::pin(watch::serve(call, messages)),
         Kind::BidiStream => Box::pin(forward::keep_alive(call, messages)),
     }
 }

@@ -1,5 +1,7 @@
 //! The metadata that is passed on to members.
 
+use std::time::Instant;
+
 use grpc::status::{Code, Status};
 use http::{HeaderMap, HeaderValue};
 
@@ -31,16 +33,29 @@ pub fn forwarded(fields: &HeaderMap) -> Result<HeaderMap, Status> {
 
 /// What a member knows about the client of a stream. Only streams with equal credentials may share watches.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
-pub struct Credentials([Option<HeaderValue>; 3]);
+pub struct Credentials {
+    values: [Option<HeaderValue>; 3],
+    /// Sets the credentials of one stream apart from equal ones.
+    owner: Option<Instant>,
+}
 
 impl Credentials {
     pub fn of(metadata: &HeaderMap) -> Credentials {
-        Credentials(DECIDING.map(|name| metadata.get(name).cloned()))
+        Credentials { values: DECIDING.map(|name| metadata.get(name).cloned()), owner: None }
+    }
+
+    pub fn has_token(&self) -> bool {
+        self.values[..2].iter().any(Option::is_some)
+    }
+
+    /// Returns these credentials for a stream that must not join an earlier one.
+    pub fn unshared(self) -> Credentials {
+        Credentials { owner: Some(Instant::now()), ..self }
     }
 
     pub fn metadata(&self) -> HeaderMap {
         let mut metadata = HeaderMap::new();
-        for (name, value) in DECIDING.into_iter().zip(&self.0) {
+        for (name, value) in DECIDING.into_iter().zip(&self.values) {
             if let Some(value) = value {
                 metadata.insert(name, value.clone());
             }
@@ -49,7 +64,7 @@ impl Credentials {
     }
 
     pub fn len_bytes(&self) -> usize {
-        self.0.iter().flatten().map(HeaderValue::len).sum()
+        self.values.iter().flatten().map(HeaderValue::len).sum()
     }
 }
 

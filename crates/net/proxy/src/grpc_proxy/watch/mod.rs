@@ -44,6 +44,8 @@ const YIELD_BYTES: usize = 64 << 10;
 /// Time for a member to accept a stream, and the pause before the next attempt.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 const RESUME_PAUSE: Duration = Duration::from_millis(100);
+/// Time for a member to accept the token of a stream, which otherwise shares no watches.
+const TOKEN_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time after the loss of a stream in which members may have no leader.
 const ELECTION_TIME: Duration = Duration::from_secs(5);
 
@@ -274,8 +276,16 @@ async fn receive_responses(
 }
 
 /// Watch/Watch.
-pub fn serve(call: Call, messages: Messages) -> StreamResponse {
-    match Subscription::open(&call.proxy, Credentials::of(&call.metadata)) {
+pub async fn serve(call: Call, messages: Messages) -> StreamResponse {
+    let mut credentials = Credentials::of(&call.metadata);
+    // A member keeps the login of an open stream, so a token that has expired must not join one.
+    if credentials.has_token() && call.proxy.watches.hubs.lock().contains_key(&credentials) {
+        let check = call.proxy.upstream.unary(Method::ClusterMemberList, &call.metadata, &[]);
+        if !matches!(timeout(TOKEN_CHECK_TIMEOUT, check).await, Ok(Ok(_))) {
+            credentials = credentials.unshared();
+        }
+    }
+    match Subscription::open(&call.proxy, credentials) {
         Ok(subscription) => StreamResponse::Body(Body::Stream(Box::new(ClientStream {
             deadline: call.deadline.map(|deadline| Box::pin(sleep_until(deadline))),
             call,
