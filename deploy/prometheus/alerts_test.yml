@@ -282,6 +282,22 @@ tests:
               summary: "etcd-a: m1 will reach its quota within 4 hours."
               description: Check that the history is compacted. `etcdctl debug --changes` shows which keys are written.
 
+  - name: an early compaction is reported for an hour
+    interval: 1m
+    input_series:
+      - series: balsa_early_compactions_total{job="etcd-a", instance="m1"}
+        values: 0x9 1x90
+    alert_rule_test:
+      - {alertname: EtcdHistoryCompactedEarly, eval_time: 9m, exp_alerts: []}
+      - alertname: EtcdHistoryCompactedEarly
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: etcd-a}
+            exp_annotations:
+              summary: "etcd-a: history has nearly filled the quota, and was compacted early."
+              description: Stop the writer that etcdctl top shows, or raise --quota-backend-bytes.
+      - {alertname: EtcdHistoryCompactedEarly, eval_time: 80m, exp_alerts: []}
+
   - name: failures of the server are reported, mistakes of clients and ended streams are not
     interval: 1m
     input_series:

@@ -126,6 +126,12 @@ impl Builder {
         self
     }
 
+    /// Sets the history that stays when it nearly fills the quota, like `--auto-compaction-minimum`. `None` is `off`.
+    pub fn auto_compaction_minimum(mut self, minimum: Option<std::time::Duration>) -> Builder {
+        self.config.auto_compaction_minimum = minimum.map_or_else(|| "off".into(), golang::duration);
+        self
+    }
+
     /// Sets whether a repeated login needs no hash, like `--password-cache`.
     pub fn password_cache(mut self, is_enabled: bool) -> Builder {
         self.config.password_cache = is_enabled;

@@ -17,8 +17,19 @@ pub struct Page {
     pub syncs: Syncs,
     pub flags: Flags,
     pub membership: Membership,
+    /// `None` for a release without `--auto-compaction-minimum`.
+    pub history: Option<History>,
     /// Whether the member has a root password in its settings, although authentication is off.
     pub root_password_unused: bool,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct History {
+    /// `--auto-compaction-minimum`, or `None` if it is off.
+    pub minimum_s: Option<f64>,
+    /// Time since this member last gave up history to stay below the quota.
+    pub compacted_early_s_ago: Option<u64>,
 }
 
 /// Only a member with `--members-file` has this.

@@ -8,6 +8,9 @@ use crate::QuotaUse;
 
 /// Share of the quota from which members tell what fills it.
 pub const NEAR_QUOTA_PERCENT: u64 = 80;
+/// For a member that does not compact early.
+pub const EARLY_COMPACTION_ADVICE: &str =
+    "With --auto-compaction-minimum=5m, the leader would give up older history before writes are refused";
 
 /// The parts of a database file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -89,6 +89,7 @@ pub use synced::SyncedIndex;
 pub use upkeep::compaction::{AutoCompaction, RetainedRevisions};
 pub use upkeep::compaction_pace::CompactionPace;
 pub use upkeep::comparison::{Agreement, Comparison, PinRequest, Pinned, Rendezvous, Roster, Verdict};
+pub use upkeep::history::{HistoryKeeper, HistoryState};
 pub use upkeep::own_alarm::{OriginFile, OwnAlarm};
 pub use upkeep::schedule::{Duty, Schedule};
 pub use upkeep::space::{SpaceAction, SpaceKeeper, SpaceLimits, SpaceState, Turn};

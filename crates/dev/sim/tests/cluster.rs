@@ -46,6 +46,7 @@ fn covers_all_events(sum: &Summary) -> bool {
         && sum.reads > 100
         && sum.conf_changes > 20
         && sum.alarms_cleared > 3
+        && sum.early_compactions > 3
         && sum.restores > 0
         && sum.log_reads > 20
         && sum.index_splits > 1

@@ -21,7 +21,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("backend", &["disk"]),
     ("mvcc", &["kubestore", "backend", "load", "proto"]),
     ("store", &["golang", "mvcc", "backend", "proto"]),
-    ("replica", &["initial", "node", "store", "mvcc", "backend", "wal", "disk", "raft", "proto"]),
+    ("replica", &["initial", "node", "store", "mvcc", "load", "backend", "wal", "disk", "raft", "proto"]),
     ("tls", &["system"]),
     ("system", &[]),
     ("audit", &[]),

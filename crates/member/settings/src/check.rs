@@ -195,6 +195,9 @@ fn check_start(c: &Settings, problems: &mut Vec<Problem>) {
         let problem = late(format!("error parsing CompactionRetention: {reason}"));
         problems.push(problem.also_embedded(format!("auto_compaction_retention: {reason}")));
     }
+    if let Err(reason) = c.compaction_minimum() {
+        problems.push(late(reason.clone()).also_embedded(reason));
+    }
     let mut fail = |text| problems.push(late(text));
     if auth_token::parse(&c.auth_token).is_err() {
         fail(auth_token::INVALID_OPTIONS.into());

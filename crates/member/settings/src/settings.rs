@@ -1,8 +1,12 @@
 //! The settings with which a member runs.
 
 use std::ops::{Deref, DerefMut};
+use std::time::Duration;
 
-use super::{Config, EmulatedVersion};
+use super::{AutoCompaction, Config, EmulatedVersion};
+
+/// The default of `--auto-compaction-minimum`, if there is a retention.
+const COMPACTION_MINIMUM: Duration = Duration::from_secs(300);
 
 /// The exported [`Config`], which cannot get new fields, and all other settings.
 ///
@@ -13,6 +17,8 @@ pub struct Settings {
     pub exported: Config,
     /// Whether a member without data asks the others whether to found a cluster, to join one, or to wait.
     pub auto_bootstrap: bool,
+    /// The history that a compaction near the quota leaves: a duration, `off`, or empty for the default.
+    pub auto_compaction_minimum: String,
     /// Whether this member leads only while no other can.
     pub avoid_leadership: bool,
     /// Whether clients and the leadership move away from a member whose disk, links or process fail.
@@ -43,6 +49,7 @@ impl From<Config> for Settings {
         Settings {
             exported,
             auto_bootstrap: false,
+            auto_compaction_minimum: String::new(),
             avoid_leadership: false,
             avoid_sick_members: true,
             drop_v2_keys: false,
@@ -67,6 +74,28 @@ impl Settings {
             EmulatedVersion::V3_7 => 7,
         };
         (self.emulated_patch > 0).then_some(golang::Release { minor, patch: self.emulated_patch })
+    }
+
+    /// Returns the time for which history stays even near the quota, or `None` if it never gives way.
+    ///
+    /// # Errors
+    /// `--auto-compaction-minimum` is invalid.
+    pub fn compaction_minimum(&self) -> Result<Option<Duration>, String> {
+        match self.auto_compaction_minimum.as_str() {
+            "" if matches!(self.auto_compaction(), Ok(AutoCompaction::Off)) => Ok(None),
+            "" => Ok(Some(COMPACTION_MINIMUM)),
+            "off" => Ok(None),
+            text => {
+                golang::parse_duration(text).ok().filter(|_| !text.starts_with('-')).map(Some).ok_or_else(
+                    || {
+                        format!(
+                            "--auto-compaction-minimum is {}; give a duration such as 5m, or off",
+                            golang::quote(text)
+                        )
+                    },
+                )
+            }
+        }
     }
 
     /// Returns whether a new cluster starts with authentication.

@@ -252,6 +252,10 @@ fn put(draft: &mut Draft, flag: &Flag, node: &Node) -> Result<(), String> {
             let text = text()?;
             *at(draft) = golang::parse_long_duration(text).map_or_else(|_| text.clone(), golang::duration);
         }
+        // YAML reads `off` as false.
+        Field::Text(at) if flag.name == "auto-compaction-minimum" && *node == Node::Bool(false) => {
+            *at(draft) = "off".into()
+        }
         Field::Text(at) | Field::Choice(at, _) => at(draft).clone_from(text()?),
         Field::List(at) => {
             *at(draft) = list(node).ok_or_else(|| must_be(r#"a list of strings, such as ["a", "b"]"#))?

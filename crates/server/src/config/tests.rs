@@ -474,6 +474,7 @@ fn flag_list_has_all_flags_of_etcd() {
         only_in_balsa,
         [
             "auto-bootstrap",
+            "auto-compaction-minimum",
             "auto-defrag",
             "auto-repair",
             "avoid-leadership",
@@ -526,6 +527,34 @@ fn flag_list_has_all_flags_of_etcd() {
         check("default", help::default(flag), table);
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[test]
+fn history_gives_way_by_default_only_with_a_retention() {
+    for (flags, expected_s) in [
+        (&[][..], None),
+        (&["--auto-compaction-retention="], None),
+        (&["--auto-compaction-retention=0"], None),
+        (&["--auto-compaction-retention=0s"], None),
+        (&["--auto-compaction-retention=1"], Some(300)),
+        (&["--auto-compaction-retention=1000", "--auto-compaction-mode=revision"], Some(300)),
+        (&["--auto-compaction-retention=1h", "--auto-compaction-minimum=off"], None),
+        (&["--auto-compaction-minimum=90s"], Some(90)),
+    ] {
+        assert_eq!(
+            load_valid(flags).compaction_minimum(),
+            Ok(expected_s.map(Duration::from_secs)),
+            "{flags:?}"
+        );
+    }
+    for wrong in ["5", "-1m", "on"] {
+        let settings = Settings { auto_compaction_minimum: wrong.into(), ..Settings::default() };
+        assert!(settings.compaction_minimum().unwrap_err().contains("such as 5m, or off"));
+    }
+
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "auto-compaction-retention: 1h\nauto-compaction-minimum: off\n").unwrap();
+    assert_eq!(load_valid(&["--config-file", file.path().to_str().unwrap()]).compaction_minimum(), Ok(None));
 }
 
 #[test]

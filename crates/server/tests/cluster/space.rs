@@ -94,3 +94,53 @@ fn restart_with_a_higher_quota_clears_the_alarm() {
     cluster.wait_log(0, CLEARED);
     assert!(accepts_writes(&cluster, 0));
 }
+
+/// Writes one key until the quota refuses it.
+fn fill_with_history(cluster: &Cluster) {
+    with_client(cluster, async |mut client| {
+        for _ in 0..10_000 {
+            if client
+                .put("big", vec![b'x'; 200_000], None)
+                .await
+                .is_err_and(|e| e.to_string().contains("space exceeded"))
+            {
+                return;
+            }
+        }
+        panic!("the quota is never reached");
+    });
+}
+
+#[test]
+#[ignore = "slow: waits for timers"]
+fn old_history_gives_way_only_where_the_rule_is_on() {
+    const EARLY: &str = "compacted early";
+    let quota = "--quota-backend-bytes=16000000";
+    let without_retention = Cluster::start_balsa(1, &[quota]);
+    let off =
+        Cluster::start_balsa(1, &[quota, "--auto-compaction-retention=1h", "--auto-compaction-minimum=off"]);
+    let live = Cluster::start_balsa(1, &[quota, "--auto-compaction-minimum=1s"]);
+    let mut on = Cluster::start_balsa(3, &[quota, "--auto-compaction-minimum=15s"]);
+    fill(&live);
+    [&without_retention, &off, &on].into_iter().for_each(fill_with_history);
+
+    // The next leader knows the ages too.
+    let old_leader = on.leader();
+    on.stop(old_leader);
+    on.restart(old_leader);
+    eventually("all members accept writes", || (0..3).all(|at| accepts_writes(&on, at)));
+    assert!(on.logs().contains(EARLY));
+    let report = String::from_utf8(on.ctl_of(&[0], &["diagnostic"]).out).expect("text");
+    assert!(report.contains(EARLY), "{report}");
+    on.wait_converged();
+
+    for cluster in [&without_retention, &off, &live] {
+        assert!(!cluster.log(0).contains(EARLY));
+        cluster.ctl(0, &["get", "big", "--rev=2", "--keys-only"]);
+    }
+    for cluster in [&without_retention, &off] {
+        cluster.wait_log(0, "With --auto-compaction-minimum");
+        let report = String::from_utf8(cluster.ctl_of(&[0], &["diagnostic"]).out).expect("text");
+        assert!(report.contains("--auto-compaction-minimum"), "{report}");
+    }
+}

@@ -116,6 +116,7 @@ functions! {
     Builder::drop_v2_keys(this: Builder, drops: bool) -> Builder;
     Builder::emulated_patch(this: Builder, patch: u32) -> Builder;
     Builder::password_cache(this: Builder, is_enabled: bool) -> Builder;
+    Builder::auto_compaction_minimum(this: Builder, minimum: Option<std::time::Duration>) -> Builder;
     Builder::avoid_leadership(this: Builder, avoids: bool) -> Builder;
     Builder::prefix_quota(this: Builder, limits: &str) -> Builder;
     Builder::configure(this: Builder, change: impl FnOnce(&mut Config)) -> Builder;

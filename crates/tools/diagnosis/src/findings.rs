@@ -114,6 +114,7 @@ pub fn find(report: &Report) -> Vec<Finding> {
         certificates,
         free_space::find,
         quota,
+        space::early_compactions,
         shares::full_prefixes,
         shares::dominance,
         disk,

@@ -119,6 +119,13 @@ groups:
           summary: "{{ $labels.job }}: {{ $labels.instance }} will reach its quota within 4 hours."
           description: Check that the history is compacted. `etcdctl debug --changes` shows which keys are written.
 
+      - alert: EtcdHistoryCompactedEarly
+        expr: sum by (job) (increase(balsa_early_compactions_total[1h])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: history has nearly filled the quota, and was compacted early."
+          description: Stop the writer that etcdctl top shows, or raise --quota-backend-bytes.
+
       # To receive a snapshot or to repair itself, a member needs room for a second copy of its database.
       - alert: EtcdDiskAlmostFull
         expr: |

@@ -3,6 +3,7 @@
 pub mod compaction;
 pub mod compaction_pace;
 pub mod comparison;
+pub mod history;
 pub mod own_alarm;
 pub mod schedule;
 pub mod space;

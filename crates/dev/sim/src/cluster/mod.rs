@@ -153,6 +153,8 @@ pub struct Summary {
     pub compacted: u64,
     /// NOSPACE alarms that a member has cleared after its quota was filled.
     pub alarms_cleared: u64,
+    /// Compactions because history nearly filled the quota.
+    pub early_compactions: u64,
     /// Leases that expired.
     pub leases_expired: u64,
     /// Successful lease keep-alives.
@@ -316,6 +318,7 @@ impl std::ops::AddAssign for Summary {
         self.events += other.events;
         self.compacted += other.compacted;
         self.alarms_cleared += other.alarms_cleared;
+        self.early_compactions += other.early_compactions;
         self.leases_expired += other.leases_expired;
         self.leases_renewed += other.leases_renewed;
         self.forced_clusters += other.forced_clusters;

@@ -3,11 +3,11 @@
 use bytes::Bytes;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::alarm_request::AlarmAction;
-use replica::{OwnAlarm, SpaceAction};
+use replica::{OwnAlarm, RetainedRevisions, SpaceAction};
 
 use super::world::World;
 use crate::process::Process;
-use crate::process::space::QUOTA_BYTES;
+use crate::process::space::{HISTORY_MINIMUM_MS, QUOTA_BYTES};
 
 const FILLER: Bytes = Bytes::from_static(b"~filler");
 /// Average number of ticks between two actions of the user who causes and ends the alarms.
@@ -36,6 +36,7 @@ impl World {
             }
         }
         self.keep_space(id)?;
+        self.keep_history(id)?;
         let has_operator = self.has_operator();
         let Some(process) = self.members.get_mut(&id).and_then(|m| m.process.as_mut()) else { return Ok(()) };
         if !self.rng.once_in(RECORD_TICKS) {
@@ -92,6 +93,15 @@ impl World {
         let is_linked =
             move |other| other != id && !self.network.is_cut(id, other) && !self.network.is_cut(other, id);
         awake.filter_map(|member| member.process.as_ref()).filter(move |other| is_linked(other.id()))
+    }
+
+    fn keep_history(&mut self, id: u64) -> Result<(), String> {
+        let now_ms = self.ledger.leases.now_ms;
+        let process = self.members.get_mut(&id).and_then(|m| m.process.as_mut());
+        let Some(revision) = process.and_then(|process| process.keep_history(now_ms)) else { return Ok(()) };
+        self.trace(id, || format!("space: compact early up to {revision}"));
+        self.summary.early_compactions += 1;
+        self.ledger.check_auto_compaction(revision, RetainedRevisions::Period(HISTORY_MINIMUM_MS))
     }
 
     fn keep_space(&mut self, id: u64) -> Result<(), String> {

@@ -6,7 +6,8 @@ use disk::Disk;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use replica::{
-    ApplyJob, ControlJob, OriginFile, OwnAlarm, SpaceAction, SpaceKeeper, SpaceLimits, SpaceState, Turn,
+    ApplyJob, ControlJob, HistoryKeeper, HistoryState, OriginFile, OwnAlarm, SpaceAction, SpaceKeeper,
+    SpaceLimits, SpaceState, Turn,
 };
 use store::alarm::QUOTA_USER;
 
@@ -18,6 +19,8 @@ use crate::{Mutation, faults, workload};
 const TURN_MS: u64 = 10_000;
 /// The usual requests of a run do not reach this quota.
 pub(crate) const QUOTA_BYTES: u64 = 256 << 10;
+/// `--auto-compaction-minimum`
+pub(crate) const HISTORY_MINIMUM_MS: u64 = 500;
 const LIMITS: SpaceLimits = SpaceLimits {
     quota_bytes: Some(QUOTA_BYTES),
     request_bytes: 1 << 10,
@@ -27,6 +30,7 @@ const LIMITS: SpaceLimits = SpaceLimits {
 
 pub(crate) struct Space {
     pub keeper: SpaceKeeper,
+    history: HistoryKeeper,
     /// Set while the other members must wait for an automatic defragmentation.
     pub turn_since_ms: Option<u64>,
     /// Content of the [`OriginFile`].
@@ -37,7 +41,12 @@ impl Space {
     pub fn new(id: u64, mutation: Option<Mutation>) -> Space {
         let mut keeper = SpaceKeeper::new(id, LIMITS);
         keeper.inject(mutation);
-        Space { keeper, turn_since_ms: None, saved: None }
+        Space {
+            keeper,
+            history: HistoryKeeper::new(QUOTA_BYTES, HISTORY_MINIMUM_MS),
+            turn_since_ms: None,
+            saved: None,
+        }
     }
 }
 
@@ -112,6 +121,19 @@ impl Process {
             self.to_apply.push_back(ControlJob::Defragment.into());
         }
         Some(action)
+    }
+
+    /// Proposes a compaction if history nearly fills the quota, and returns its revision.
+    pub fn keep_history(&mut self, now_ms: u64) -> Option<i64> {
+        let (reader, is_leader) =
+            (self.store().reader(), self.node().raft().soft_state().role == raft::Role::Leader);
+        let history = &mut self.space.history;
+        let revision = history.observe(now_ms, HistoryState::of(&reader), is_leader && !self.is_damaged)?;
+        let usage = reader.kv().usage(reader.size_bytes(), reader.size_in_use_bytes());
+        history.decide(now_ms, now_ms, &usage).then(|| history.compacted(&usage))?;
+        let compaction = pb::CompactionRequest { revision, physical: false };
+        self.propose_unawaited(|request| request.compaction = Some(compaction));
+        Some(revision)
     }
 
     /// Clears the alarm of a member, if this one leads.

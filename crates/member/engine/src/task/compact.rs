@@ -93,7 +93,7 @@ async fn compact_regularly<S: Span>(
 }
 
 /// Compacts to `revision`. Succeeds also if the revision is already compacted.
-async fn compact<S: Span>(
+pub async fn compact<S: Span>(
     engine: &Arc<Engine>,
     begin_span: &impl Fn(&pb::CompactionRequest) -> S,
     revision: i64,

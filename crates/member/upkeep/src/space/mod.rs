@@ -1,12 +1,14 @@
-//! The tasks that defragment, clear this member's NOSPACE alarm, measure free space, and tell what fills the quota.
+//! The tasks that give up history, defragment, clear this member's NOSPACE alarm, measure free space, and tell what fills
+//! the quota.
 
 mod free;
+mod history;
 mod peer;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use engine::feature::{Feature, Route};
+use engine::feature::{Feature, Route, health_field};
 use engine::metrics::Row;
 use engine::{Engine, status};
 use futures_util::future::{BoxFuture, join_all};
@@ -28,11 +30,17 @@ pub struct Space {
     /// The answer for other members.
     turn: Mutex<Turn>,
     metrics: free::Metrics,
+    history: history::History,
 }
 
 impl Space {
     pub fn new(engine: Arc<Engine>) -> Space {
-        Space { engine, turn: Mutex::default(), metrics: free::Metrics::default() }
+        Space {
+            engine,
+            turn: Mutex::default(),
+            metrics: free::Metrics::default(),
+            history: Default::default(),
+        }
     }
 }
 
@@ -42,6 +50,7 @@ impl Feature for Space {
             let engine = &self.engine;
             tokio::select! {
                 () = keep(engine, &self.turn), if engine.config().auto_defrag => {}
+                () = self.history.keep(engine) => {}
                 () = record_origin(engine) => {}
                 () = report(engine) => {}
                 () = free::measure(engine, &self.metrics) => {}
@@ -51,7 +60,11 @@ impl Feature for Space {
     }
 
     fn metrics(&self) -> Vec<Row<'_>> {
-        self.metrics.all()
+        self.metrics.all().into_iter().chain(self.history.metrics.all()).collect()
+    }
+
+    fn health(&self) -> Option<String> {
+        Some(health_field("history", self.history.health(&self.engine)))
     }
 
     fn finish(&self) {
@@ -197,6 +210,10 @@ async fn report(engine: &Engine) {
 fn log_usage(engine: &Engine, quota: u64, usage: &load::SpaceUse) {
     let describe =
         |(name, bytes): &(String, u64)| format!("{}: {}", name.escape_debug(), golang::size(*bytes));
+    let mut advice = usage.filler().advice("--quota-backend-bytes");
+    if usage.filler() == load::Filler::History && history::minimum(engine).is_none() {
+        advice = format!("{advice}. {}", load::EARLY_COMPACTION_ADVICE);
+    }
     log::warning!(
         "database is close to its quota",
         "quota-size" = golang::size(quota),
@@ -205,6 +222,6 @@ fn log_usage(engine: &Engine, quota: u64, usage: &load::SpaceUse) {
         "history" = golang::size(usage.history_bytes),
         "free-pages" = golang::size(usage.free_bytes),
         "largest-prefixes" = log::Value::list(usage.largest_prefixes.iter().map(describe)),
-        "advice" = usage.filler().advice("--quota-backend-bytes")
+        "advice" = advice
     );
 }

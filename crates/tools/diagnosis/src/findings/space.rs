@@ -2,7 +2,7 @@
 use golang::{quote, size};
 use load::{Filler, SpaceUse};
 
-use super::{QUOTA_SHARE_MAX, quota_share, responding};
+use super::{Finding, Note, QUOTA_SHARE_MAX, Warning, finding, quota_share, responding};
 use crate::collect::Report;
 
 fn usage(report: &Report) -> Option<&SpaceUse> {
@@ -31,9 +31,28 @@ pub(super) fn has_room(report: &Report) -> bool {
 }
 
 pub(super) fn advice_for_database(report: &Report) -> String {
-    let advice = advice(report, usage(report).map(SpaceUse::filler), "--quota-backend-bytes");
+    let filler = usage(report).map(SpaceUse::filler);
+    let mut advice = advice(report, filler, "--quota-backend-bytes")
+        + " Balsa then releases the space and clears the alarm. If the alarm stays, run `etcdctl alarm disarm`. With Go etcd, run `etcdctl defrag --cluster` first.";
+    let mut rules = responding(report).filter_map(|(_, responses)| responses.health().history);
+    if filler.is_none_or(|filler| filler == Filler::History) && rules.any(|rule| rule.minimum_s.is_none()) {
+        advice += &format!(" {}.", load::EARLY_COMPACTION_ADVICE);
+    }
     advice
-        + " Balsa then releases the space and clears the alarm. If the alarm stays, run `etcdctl alarm disarm`. With Go etcd, run `etcdctl defrag --cluster` first."
+}
+
+/// Reports that a leader has given up history within the last day.
+pub(super) fn early_compactions(report: &Report) -> Vec<Finding> {
+    let ages =
+        responding(report).filter_map(|(_, responses)| responses.health().history?.compacted_early_s_ago);
+    let Some(age_s) = ages.min().filter(|age_s| *age_s < 86_400) else { return Vec::new() };
+    let problem = format!(
+        "History has nearly filled the quota, so the leader has compacted early, last {} ago.",
+        golang::duration(std::time::Duration::from_secs(age_s))
+    );
+    let advice = "Watchers and `etcdctl revert --rev` have less history than is configured. Stop the writer that `etcdctl top` \
+                  shows, or raise --quota-backend-bytes. A continuous backup keeps the whole history.";
+    vec![finding(if age_s < 3600 { Warning } else { Note }, problem, advice)]
 }
 
 pub(super) fn advice(report: &Report, filler: Option<Filler>, flag: &str) -> String {

@@ -1,0 +1,245 @@
+//! Decides when the leader gives up history, so that it does not fill the quota and end all writes.
+
+use std::collections::VecDeque;
+
+use proto::etcdserverpb::AlarmType;
+use store::StoreReader;
+
+/// The revision is recorded this often within the minimum. That also limits how often history becomes old enough.
+const SAMPLES: u64 = 10;
+/// After a compaction, the next waits until the use has grown by this fraction of the quota.
+const GROWTH_DIVISOR: u64 = 32;
+/// The pause after a measurement: at least this long, and this multiple of its duration.
+const PAUSE_MS_MIN: u64 = 1000;
+const PAUSE_FACTOR: u64 = 50;
+
+/// The state of a store that decides.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct HistoryState {
+    revision: i64,
+    compact_revision: i64,
+    in_use_bytes: u64,
+    is_compacting: bool,
+    /// Whether any member has the NOSPACE alarm.
+    has_alarm: bool,
+}
+
+impl HistoryState {
+    /// Reads the state of a store.
+    pub fn of(store: &StoreReader) -> HistoryState {
+        HistoryState {
+            revision: store.revision(),
+            compact_revision: store.compact_revision(),
+            in_use_bytes: store.size_in_use_bytes(),
+            is_compacting: store.compaction_done() < store.compact_revision(),
+            has_alarm: store.alarms().is_active(AlarmType::Nospace),
+        }
+    }
+}
+
+/// Runs on every member, so that a new leader knows the ages of revisions. All times are milliseconds of one monotonic
+/// clock.
+pub struct HistoryKeeper {
+    quota_bytes: u64,
+    minimum_ms: u64,
+    /// Times with the revision that was current then, oldest first. Earlier revisions are as young as the first.
+    samples: VecDeque<(u64, i64)>,
+    /// Compactions since the database became nearly full.
+    compactions: u32,
+    /// The lowest use since the last of them.
+    low_bytes: u64,
+    measures_from_ms: u64,
+}
+
+impl HistoryKeeper {
+    /// Creates a keeper that leaves all revisions that were current within `minimum_ms`.
+    pub fn new(quota_bytes: u64, minimum_ms: u64) -> HistoryKeeper {
+        let samples = VecDeque::new();
+        HistoryKeeper { quota_bytes, minimum_ms, samples, compactions: 0, low_bytes: 0, measures_from_ms: 0 }
+    }
+
+    /// Takes the current state. Call this several times a second. If it returns a revision, the caller must measure the
+    /// space, and ask [`HistoryKeeper::decide`] whether to compact up to there.
+    pub fn observe(&mut self, now_ms: u64, state: HistoryState, is_leader: bool) -> Option<i64> {
+        let old_revision = self.sample(now_ms, state.revision);
+        self.low_bytes = self.low_bytes.min(state.in_use_bytes);
+        if state.in_use_bytes < self.quota_bytes / 100 * load::NEAR_QUOTA_PERCENT {
+            self.compactions = 0;
+            return None;
+        }
+        if state.is_compacting {
+            // The sizes lag behind a compaction.
+            self.measures_from_ms = self.measures_from_ms.max(now_ms + PAUSE_MS_MIN);
+        }
+
+        // Unused space within pages looks like history, and no compaction frees it. Under the alarm nothing can grow.
+        let has_grown = state.in_use_bytes >= self.low_bytes + self.quota_bytes / GROWTH_DIVISOR;
+        let may_help = self.compactions == 0 || has_grown || state.has_alarm;
+        if !is_leader || !may_help || now_ms < self.measures_from_ms {
+            return None;
+        }
+
+        // Half of the revisions stay. If that was too much, the large values are the new ones, so ever fewer stay.
+        let first = state.compact_revision.max(1);
+        let kept = (state.revision - first).checked_shr(self.compactions + 1).unwrap_or(0);
+        Some(old_revision?.min(state.revision - kept)).filter(|revision| *revision > first)
+    }
+
+    /// Records the current revision, and returns the newest one that is known to have been current before the minimum.
+    fn sample(&mut self, now_ms: u64, revision: i64) -> Option<i64> {
+        if self.samples.back().is_none_or(|(at_ms, _)| now_ms - at_ms > self.minimum_ms / SAMPLES) {
+            self.samples.push_back((now_ms, revision));
+        }
+        let is_old = |(at_ms, _): &&(u64, i64)| now_ms - at_ms >= self.minimum_ms;
+        while self.samples.get(1).filter(is_old).is_some() {
+            self.samples.pop_front();
+        }
+        self.samples.front().filter(is_old).map(|(_, revision)| *revision)
+    }
+
+    /// Takes a measurement that ran from `start_ms` to `now_ms`, and returns whether to compact.
+    pub fn decide(&mut self, start_ms: u64, now_ms: u64, usage: &load::SpaceUse) -> bool {
+        self.measures_from_ms = now_ms + PAUSE_MS_MIN.max(PAUSE_FACTOR * (now_ms - start_ms));
+        usage.history_bytes >= usage.live_bytes
+    }
+
+    /// Records that the compaction after a measurement of `usage` was accepted.
+    pub fn compacted(&mut self, usage: &load::SpaceUse) {
+        self.compactions += 1;
+        self.low_bytes = usage.live_bytes + usage.history_bytes;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const QUOTA: u64 = 100_000;
+    const MINIMUM_MS: u64 = 10_000;
+    const TICK_MS: u64 = 250;
+
+    /// A database with one key that is written again and again.
+    struct Database {
+        keeper: HistoryKeeper,
+        now_ms: u64,
+        live_bytes: u64,
+        slack_bytes: u64,
+        /// The size and the time of each revision.
+        writes: Vec<(u64, u64)>,
+        compactions: Vec<i64>,
+        is_leader: bool,
+    }
+
+    impl Database {
+        fn new(live_bytes: u64, slack_bytes: u64) -> Database {
+            let (keeper, writes) = (HistoryKeeper::new(QUOTA, MINIMUM_MS), vec![(0, 0); 2]);
+            Database {
+                keeper,
+                now_ms: 0,
+                live_bytes,
+                slack_bytes,
+                writes,
+                compactions: vec![],
+                is_leader: true,
+            }
+        }
+
+        fn in_use_bytes(&self) -> u64 {
+            let first = self.compactions.last().map_or(0, |revision| *revision as usize);
+            self.live_bytes
+                + self.slack_bytes
+                + self.writes[first..].iter().map(|(bytes, _)| bytes).sum::<u64>()
+        }
+
+        /// Writes `bytes` at each tick, unless that is 0. Returns how many writes were refused.
+        fn run(&mut self, ticks: u64, bytes: u64) -> u64 {
+            let mut refused = 0;
+            for _ in 0..ticks {
+                self.now_ms += TICK_MS;
+                let has_alarm = self.in_use_bytes() >= QUOTA;
+                refused += u64::from(has_alarm && bytes > 0);
+                self.writes.extend((!has_alarm && bytes > 0).then_some((bytes, self.now_ms)));
+                self.tick(has_alarm);
+            }
+            refused
+        }
+
+        fn tick(&mut self, has_alarm: bool) {
+            let state = HistoryState {
+                revision: self.writes.len() as i64 - 1,
+                compact_revision: self.compactions.last().copied().unwrap_or(-1),
+                in_use_bytes: self.in_use_bytes(),
+                is_compacting: false,
+                has_alarm,
+            };
+            let Some(revision) = self.keeper.observe(self.now_ms, state, self.is_leader) else { return };
+            let (live_bytes, history_bytes) = (self.live_bytes, state.in_use_bytes - self.live_bytes);
+            let usage = load::SpaceUse { live_bytes, history_bytes, ..Default::default() };
+            if self.keeper.decide(self.now_ms, self.now_ms, &usage) {
+                assert!(self.writes[revision as usize].1 + MINIMUM_MS <= self.now_ms, "{revision} is young");
+                self.keeper.compacted(&usage);
+                self.compactions.push(revision);
+            }
+        }
+    }
+
+    #[test]
+    fn older_half_goes_when_four_fifths_are_in_use() {
+        let mut database = Database::new(0, 0);
+        assert_eq!((database.run(799, 100), database.compactions.len()), (0, 0));
+        assert_eq!((database.run(1000, 100), &database.compactions[..]), (0, &[401, 801, 1201][..]));
+    }
+
+    #[test]
+    fn follower_only_learns_the_ages() {
+        let mut database = Database { is_leader: false, ..Database::new(0, 0) };
+        assert_eq!((database.run(900, 100), database.compactions.len()), (0, 0));
+        database.is_leader = true;
+        assert_eq!((database.run(1, 0), &database.compactions[..]), (0, &[451][..]));
+    }
+
+    #[test]
+    fn writes_return_once_the_history_of_a_fast_writer_is_old() {
+        let mut database = Database::new(0, 0);
+        assert_eq!(database.run(40, 10_000), 30);
+        assert!(database.compactions.is_empty());
+        database.run(20, 0);
+        assert!(database.in_use_bytes() < QUOTA * 9 / 10, "{:?}", database.compactions);
+    }
+
+    #[test]
+    fn large_values_after_many_small_ones_are_reached_in_time() {
+        let mut database = Database::new(0, 0);
+        database.run(10_000, 1);
+        assert_eq!(database.run(1000, 200), 0);
+    }
+
+    #[test]
+    fn ages_from_before_a_restart_count_as_young() {
+        let mut database = Database { is_leader: false, ..Database::new(0, 0) };
+        database.run(900, 100);
+        (database.keeper, database.is_leader) = (HistoryKeeper::new(QUOTA, MINIMUM_MS), true);
+        assert_eq!((database.run(40, 0), database.compactions.len()), (0, 0));
+        assert_eq!((database.run(1, 0), database.compactions.len()), (0, 1));
+    }
+
+    #[test]
+    fn live_data_cause_no_compaction_and_slack_no_loop() {
+        for (live_bytes, slack_bytes, compactions) in [(90_000, 0, 0), (100_000, 0, 0), (40_000, 50_000, 1)] {
+            let mut database = Database::new(live_bytes, slack_bytes);
+            database.run(2000, 1);
+            assert_eq!(database.compactions.len(), compactions, "{live_bytes}");
+        }
+    }
+
+    #[test]
+    fn nothing_is_measured_until_a_compaction_has_shown_in_the_sizes() {
+        let mut keeper = HistoryKeeper::new(QUOTA, 0);
+        let full = HistoryState { revision: 9, in_use_bytes: QUOTA, ..HistoryState::default() };
+        assert_eq!(keeper.observe(0, HistoryState { is_compacting: true, ..full }, true), None);
+        assert_eq!([999, 1000].map(|now_ms| keeper.observe(now_ms, full, true)), [None, Some(5)]);
+
+        keeper.decide(1000, 1100, &load::SpaceUse::default());
+        assert_eq!([6099, 6100].map(|now_ms| keeper.observe(now_ms, full, true)), [None, Some(5)]);
+    }
+}
