@@ -1,6 +1,8 @@
 //! Waits that a person notices: a login, and the pause while a cluster gets its second voter.
 use std::time::{Duration, Instant};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use proto::etcdserverpb as pb;
 
 use super::{Env, micros, quantile_ms};
@@ -9,6 +11,7 @@ use crate::report::Figure;
 use crate::wire::{Client, Event};
 use crate::{Result, request};
 
+const BCRYPT_COST: u32 = 10;
 const LOGINS: u64 = 100;
 /// Keeps the logins below the rate from which Balsa hashes them again.
 const LOGIN_PAUSE: Duration = Duration::from_millis(10);
@@ -19,8 +22,9 @@ pub fn login(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     let method = |name: &str| format!("/etcdserverpb.Auth/{name}");
     let (name, password) = ("root".to_owned(), "secret".to_owned());
     let mut client = Client::connect(env.member.port, 1, false)?;
-    let user =
-        pb::AuthUserAddRequest { name: name.clone(), password: password.clone(), ..Default::default() };
+    // The members of the benchmark would hash with a lower cost than the default.
+    let hashed_password = STANDARD.encode(bcrypt::hash(&password, BCRYPT_COST)?);
+    let user = pb::AuthUserAddRequest { name: name.clone(), hashed_password, ..Default::default() };
     client.unary(&method("UserAdd"), &user)?;
     client.unary(
         &method("UserGrantRole"),
