@@ -31,6 +31,7 @@ fn single_member_shows_its_state_on_client_and_metrics_listeners() {
             "raft": {"committed_index": index, "applied_index": index, "lag_entries": 0},
             "peers": [], "alarms": [], "database": null, "syncs": null, "certificates": [],
             "data": {"state": "unknown", "compared_index": null, "checksummed_percent": 100.0},
+            "history": {"minimum_s": null, "compacted_early_s_ago": null},
         });
         assert_eq!(page, expected);
         let size = number(&database["size_bytes"]);
