@@ -173,13 +173,14 @@ impl Members {
         }
     }
 
+    /// Returns `None` if the members have changed meanwhile, as they do while a founder applies its first entries.
     async fn ask(&self, mut view: View) -> Option<View> {
         // The own name may not resolve yet.
         let own = view.members.iter().find(|member| member.id == view.own)?.peer_urls.clone();
         let others = view.addresses().into_iter().filter(|urls| *urls != own).collect();
         view.answers = reports::ask(self.engine.peers().dialer(), others).await;
         view.answers.0.insert(own, Answer::Report(self.report().await.ok()?));
-        Some(view)
+        (self.view(view.list.clone()).members == view.members).then_some(view)
     }
 
     /// Returns `None` unless a quorum confirms, after the answers, that the leader and the members are still those of `view`.
