@@ -151,7 +151,7 @@ pub(super) static FLAGS: &[Flag] = &[
     flag("auto-compaction-retention", Clustering, Text(|d| &mut d.config.auto_compaction_retention), Supported,
         "Period or number of revisions to retain. A number without a unit means hours in periodic mode; 0 to disable compaction."),
     flag("auto-compaction-minimum", Clustering, Text(|d| &mut d.config.auto_compaction_minimum), Supported,
-        "When history nearly fills the quota, the leader compacts the older part, but leaves at least this much, such as 5m; or off. The default is 5m if --auto-compaction-retention is above 0, otherwise off. Balsa only."),
+        "When history nearly fills the quota, the leader compacts the older part, but leaves at least this much, such as 5m or 0s; off disables this. The default is 5m if --auto-compaction-retention is above 0, otherwise off. Balsa only."),
     flag("v2-deprecation", Clustering, Choice(|d| &mut d.removed.v2_deprecation, &["write-only", "write-only-skip-check", "write-only-drop-data", "gone"]), Supported,
         "By default, a member does not start on data of Go etcd that has keys of the v2 API. With write-only-drop-data, write-only-skip-check or gone, it drops them for good."),
     flag("cert-file", Security, Text(|d| &mut d.config.client_tls.cert_file), Supported,

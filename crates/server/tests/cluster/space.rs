@@ -96,7 +96,7 @@ fn restart_with_a_higher_quota_clears_the_alarm() {
 }
 
 /// Writes one key until the quota refuses it.
-fn fill_with_history(cluster: &Cluster) {
+pub(super) fn fill_with_history(cluster: &Cluster) {
     with_client(cluster, async |mut client| {
         for _ in 0..10_000 {
             if client

@@ -305,6 +305,12 @@ async fn open_streams_outlast_their_token_but_not_the_access() {
         let request = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
         root.user_change_password(request).await.expect("changed");
         assert_eq!(streams[1].ask().await, logged_out, "{kind}");
+
+        // The rights of an administrator do not depend on the revision in a JWT.
+        let mut open = OpenStreams::open(&cluster, &cluster.token("admin").await).await;
+        assert_eq!(open.errors().await, ["", ""], "{kind}");
+        root.user_delete(pb::AuthUserDeleteRequest { name: "admin".into() }).await.expect("deleted");
+        assert_eq!(open.ask().await, logged_out, "{kind}");
     }
 }
 
@@ -403,8 +409,13 @@ async fn pending_locks_and_campaigns_continue_after_auth_changes_if_still_permit
 async fn many_logins_of_one_client_do_not_delay_those_of_another() {
     const COUNT: usize = 60;
     // The request timeout follows the election timeout, and would end all waiting logins at once.
-    let cluster =
-        Cluster::start(&["--unsafe-no-fsync", "--bcrypt-cost=8", cluster::timers::CALM_ELECTION]).await;
+    let cluster = Cluster::start(&[
+        "--unsafe-no-fsync",
+        "--bcrypt-cost=8",
+        "--password-cache=false",
+        cluster::timers::CALM_ELECTION,
+    ])
+    .await;
     let other = Client::connect(client_options(&cluster.member.ports.endpoint())).await.expect("a client");
     let request = || pb::AuthenticateRequest { name: "u".into(), password: "p".into() };
     let mut logins = tokio::task::JoinSet::new();

@@ -39,9 +39,13 @@ impl HistoryState {
 
 /// Runs on every member, so that a new leader knows the ages of revisions. All times are milliseconds of one monotonic
 /// clock.
+#[derive(Default)]
 pub struct HistoryKeeper {
     quota_bytes: u64,
+    /// Size of a large request, which must fit before the alarm is cleared.
+    request_bytes: u64,
     minimum_ms: u64,
+    has_alarm: bool,
     /// Times with the revision that was current then, oldest first. Earlier revisions are as young as the first.
     samples: VecDeque<(u64, i64)>,
     /// Compactions since the database became nearly full.
@@ -53,9 +57,8 @@ pub struct HistoryKeeper {
 
 impl HistoryKeeper {
     /// Creates a keeper that leaves all revisions that were current within `minimum_ms`.
-    pub fn new(quota_bytes: u64, minimum_ms: u64) -> HistoryKeeper {
-        let samples = VecDeque::new();
-        HistoryKeeper { quota_bytes, minimum_ms, samples, compactions: 0, low_bytes: 0, measures_from_ms: 0 }
+    pub fn new(quota_bytes: u64, request_bytes: u64, minimum_ms: u64) -> HistoryKeeper {
+        HistoryKeeper { quota_bytes, request_bytes, minimum_ms, ..HistoryKeeper::default() }
     }
 
     /// Takes the current state. Call this several times a second. If it returns a revision, the caller must measure the
@@ -63,7 +66,9 @@ impl HistoryKeeper {
     pub fn observe(&mut self, now_ms: u64, state: HistoryState, is_leader: bool) -> Option<i64> {
         let old_revision = self.sample(now_ms, state.revision);
         self.low_bytes = self.low_bytes.min(state.in_use_bytes);
-        if state.in_use_bytes < self.quota_bytes / 100 * load::NEAR_QUOTA_PERCENT {
+        self.has_alarm = state.has_alarm;
+        let reserve_bytes = if state.has_alarm { self.request_bytes } else { 0 };
+        if state.in_use_bytes + reserve_bytes < self.quota_bytes / 100 * load::NEAR_QUOTA_PERCENT {
             self.compactions = 0;
             return None;
         }
@@ -100,7 +105,8 @@ impl HistoryKeeper {
     /// Takes a measurement that ran from `start_ms` to `now_ms`, and returns whether to compact.
     pub fn decide(&mut self, start_ms: u64, now_ms: u64, usage: &load::SpaceUse) -> bool {
         self.measures_from_ms = now_ms + PAUSE_MS_MIN.max(PAUSE_FACTOR * (now_ms - start_ms));
-        usage.history_bytes >= usage.live_bytes
+        // The first compactions may leave too much for the alarm to end, and yet less history than live data.
+        usage.history_bytes >= usage.live_bytes || self.has_alarm && usage.live_bytes <= self.quota_bytes / 2
     }
 
     /// Records that the compaction after a measurement of `usage` was accepted.
@@ -115,6 +121,7 @@ mod tests {
     use super::*;
 
     const QUOTA: u64 = 100_000;
+    const REQUEST_BYTES: u64 = 15_000;
     const MINIMUM_MS: u64 = 10_000;
     const TICK_MS: u64 = 250;
 
@@ -128,11 +135,12 @@ mod tests {
         writes: Vec<(u64, u64)>,
         compactions: Vec<i64>,
         is_leader: bool,
+        has_alarm: bool,
     }
 
     impl Database {
         fn new(live_bytes: u64, slack_bytes: u64) -> Database {
-            let (keeper, writes) = (HistoryKeeper::new(QUOTA, MINIMUM_MS), vec![(0, 0); 2]);
+            let (keeper, writes) = (HistoryKeeper::new(QUOTA, REQUEST_BYTES, MINIMUM_MS), vec![(0, 0); 2]);
             Database {
                 keeper,
                 now_ms: 0,
@@ -141,6 +149,7 @@ mod tests {
                 writes,
                 compactions: vec![],
                 is_leader: true,
+                has_alarm: false,
             }
         }
 
@@ -156,7 +165,9 @@ mod tests {
             let mut refused = 0;
             for _ in 0..ticks {
                 self.now_ms += TICK_MS;
-                let has_alarm = self.in_use_bytes() >= QUOTA;
+                let bytes_max = if self.has_alarm { QUOTA * 9 / 10 - REQUEST_BYTES } else { QUOTA };
+                let has_alarm = self.in_use_bytes() >= bytes_max;
+                self.has_alarm = has_alarm;
                 refused += u64::from(has_alarm && bytes > 0);
                 self.writes.extend((!has_alarm && bytes > 0).then_some((bytes, self.now_ms)));
                 self.tick(has_alarm);
@@ -200,11 +211,12 @@ mod tests {
 
     #[test]
     fn writes_return_once_the_history_of_a_fast_writer_is_old() {
-        let mut database = Database::new(0, 0);
-        assert_eq!(database.run(40, 10_000), 30);
-        assert!(database.compactions.is_empty());
-        database.run(20, 0);
-        assert!(database.in_use_bytes() < QUOTA * 9 / 10, "{:?}", database.compactions);
+        for live_bytes in [0, 20_000, 49_000] {
+            let mut database = Database::new(live_bytes, 0);
+            assert!(database.run(40, 3000) > 0 && database.compactions.is_empty());
+            database.run(80, 0);
+            assert!(!database.has_alarm, "{live_bytes}: {:?}", database.compactions);
+        }
     }
 
     #[test]
@@ -218,7 +230,7 @@ mod tests {
     fn ages_from_before_a_restart_count_as_young() {
         let mut database = Database { is_leader: false, ..Database::new(0, 0) };
         database.run(900, 100);
-        (database.keeper, database.is_leader) = (HistoryKeeper::new(QUOTA, MINIMUM_MS), true);
+        (database.keeper, database.is_leader) = (HistoryKeeper::new(QUOTA, REQUEST_BYTES, MINIMUM_MS), true);
         assert_eq!((database.run(40, 0), database.compactions.len()), (0, 0));
         assert_eq!((database.run(1, 0), database.compactions.len()), (0, 1));
     }
@@ -234,7 +246,7 @@ mod tests {
 
     #[test]
     fn nothing_is_measured_until_a_compaction_has_shown_in_the_sizes() {
-        let mut keeper = HistoryKeeper::new(QUOTA, 0);
+        let mut keeper = HistoryKeeper::new(QUOTA, REQUEST_BYTES, 0);
         let full = HistoryState { revision: 9, in_use_bytes: QUOTA, ..HistoryState::default() };
         assert_eq!(keeper.observe(0, HistoryState { is_compacting: true, ..full }, true), None);
         assert_eq!([999, 1000].map(|now_ms| keeper.observe(now_ms, full, true)), [None, Some(5)]);

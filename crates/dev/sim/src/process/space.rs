@@ -43,7 +43,7 @@ impl Space {
         keeper.inject(mutation);
         Space {
             keeper,
-            history: HistoryKeeper::new(QUOTA_BYTES, HISTORY_MINIMUM_MS),
+            history: HistoryKeeper::new(QUOTA_BYTES, LIMITS.request_bytes, HISTORY_MINIMUM_MS),
             turn_since_ms: None,
             saved: None,
         }

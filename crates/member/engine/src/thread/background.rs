@@ -122,6 +122,7 @@ impl Background {
     pub fn stop(&self) {
         self.foreground.close();
         self.pool.close();
+        self.foreground.drain(STOP_TIMEOUT);
         self.pool.drain(STOP_TIMEOUT);
     }
 

@@ -13,46 +13,38 @@ use store::auth::NEVER_OLD;
 use super::Call;
 
 pub struct Login {
-    /// `None` if the token was not valid when the stream opened.
-    session: Shared<BoxFuture<'static, Option<Session>>>,
+    /// `None` if the token was not valid when the stream opened. The stream polls this even before its first request.
+    pub session: Shared<BoxFuture<'static, Option<Session>>>,
     /// Whether the token has expired. Each further use would log a warning.
     has_expired: AtomicBool,
 }
 
 impl Login {
-    /// Begins the session of a new stream, even if no request follows for long. Returns `None` without a token.
+    /// Begins the session of a new stream. Returns `None` without a token.
     pub fn begin(call: &Call) -> Option<Arc<Login>> {
         call.token()?;
         let call = call.clone();
         let session =
             async move { call.session().await.ok().filter(|session| *session != Session::default()) };
-        let session = session.boxed().shared();
-        tokio::spawn(session.clone());
-        Some(Arc::new(Login { session, has_expired: AtomicBool::new(false) }))
+        Some(Arc::new(Login { session: session.boxed().shared(), has_expired: AtomicBool::new(false) }))
     }
 }
 
 impl Call {
-    /// Returns the user of a request on a stream, and the session of the stream while that is valid.
+    /// Returns the user of a request on a stream, and the session of the stream if it has one.
     pub async fn stream_user(&self) -> Result<(AuthInfo, Option<Session>), Status> {
         let Some(login) = &self.login else { return Ok((self.auth_info().await?, None)) };
         let Some(session) = login.session.clone().await else { return Ok((self.auth_info().await?, None)) };
 
         // Each use extends a simple token, and clients that never log in again depend on that.
-        let by_token = match login.has_expired.load(Relaxed) {
-            false => self.auth_info().await,
-            true => self.member.apply_access_changes().await.and(Err(status::INVALID_AUTH_TOKEN)),
-        };
-        match &by_token {
-            Err(status) if *status == status::INVALID_AUTH_TOKEN => login.has_expired.store(true, Relaxed),
-            Err(status) => return Err(status.clone()),
-            Ok(_) => {}
+        match login.has_expired.load(Relaxed) {
+            true => self.member.apply_access_changes().await?,
+            false => match self.auth_info().await {
+                Err(status) if status == status::INVALID_AUTH_TOKEN => login.has_expired.store(true, Relaxed),
+                result => drop(result?),
+            },
         }
-        match self.member.current_auth_info(&session) {
-            Ok(AuthInfo { user, revision }) => {
-                Ok((AuthInfo { user, revision: revision | NEVER_OLD }, Some(session)))
-            }
-            Err(_) => Ok((by_token?, None)),
-        }
+        let AuthInfo { user, revision } = self.member.current_auth_info(&session)?;
+        Ok((AuthInfo { user, revision: revision | NEVER_OLD }, Some(session)))
     }
 }

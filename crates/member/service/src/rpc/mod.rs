@@ -41,6 +41,7 @@ use engine::status::{self, Code, Status};
 use engine::thread::background::Cancellation;
 use futures_util::FutureExt as _;
 use futures_util::TryFutureExt as _;
+use futures_util::future::OptionFuture;
 use grpc::frame::{self, Decompressor, Messages};
 use grpc::gzip;
 use grpc::listener::{Client, Remote};
@@ -555,6 +556,7 @@ where
         return Box::pin(ready(StreamResponse::Status(status::SICK)));
     }
     call.login = login::Login::begin(&call);
+    let mut login = OptionFuture::from(call.login.as_ref().map(|login| login.session.clone())).fuse();
     let mut eviction = steer::eviction(&call);
     let meter = call.meter.clone();
     let mut end = StreamEnd::of(&call);
@@ -562,6 +564,7 @@ where
     let mut limit = is_limited.then(|| Box::pin(limit(call.clone())));
     let mut handler = begin(call, messages);
     let source = move |cx: &mut Context<'_>| {
+        let _ = login.poll_unpin(cx);
         // Check the limit first, because a busy handler may never be pending.
         let limit_reached = match (eviction.poll_unpin(cx), &mut limit) {
             (Poll::Ready(status), _) => Poll::Ready(status.unwrap_or(status::STOPPED)),

@@ -4,7 +4,6 @@ mod jwt;
 mod passwords;
 mod simple;
 
-use std::fmt::Write;
 use std::time::{Duration, SystemTime};
 
 use engine::AuthInfo;
@@ -112,12 +111,7 @@ impl Tokens {
 
 /// Returns the beginning of the token's hash, which identifies the token in the log without revealing it.
 fn fingerprint(token: &str) -> String {
-    let mut text = String::with_capacity(FINGERPRINT_DIGITS);
-    for byte in &Sha256::digest(token)[..FINGERPRINT_DIGITS / 2] {
-        // Writing to a String cannot fail.
-        let _ = write!(text, "{byte:02x}");
-    }
-    text
+    Sha256::digest(token)[..FINGERPRINT_DIGITS / 2].iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]

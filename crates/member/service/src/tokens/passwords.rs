@@ -49,7 +49,9 @@ impl Passwords {
         let is_right = bcrypt::verify(password, stored).unwrap_or(false);
         let mut state = self.state.lock();
         if is_right && state.digests.len() < DIGESTS_MAX {
-            state.digests.insert(stored.to_owned(), hmac::sign(&self.key, password.as_bytes()));
+            state
+                .digests
+                .insert(stored.to_owned(), hmac::sign(&self.key, [stored, password].concat().as_bytes()));
         }
         is_right
     }
@@ -57,7 +59,7 @@ impl Passwords {
     fn recall(&self, password: &str, stored: &str, now: Instant) -> bool {
         let Some(digest) = self.state.lock().digests.get(stored).copied() else { return false };
         // The comparison takes constant time.
-        if hmac::verify(&self.key, password.as_bytes(), digest.as_ref()).is_err() {
+        if hmac::verify(&self.key, [stored, password].concat().as_bytes(), digest.as_ref()).is_err() {
             return false;
         }
 

@@ -7,7 +7,7 @@ use engine::Engine;
 use engine::metrics::Counter;
 use logging as log;
 use parking_lot::Mutex;
-use replica::{HistoryKeeper, HistoryState};
+use replica::{HistoryKeeper, HistoryState, SpaceLimits};
 
 const INTERVAL: Duration = Duration::from_millis(250);
 
@@ -28,7 +28,8 @@ impl History {
         let Some((quota, minimum)) = engine.store().quota_bytes().zip(minimum(engine)) else {
             return std::future::pending().await;
         };
-        let mut keeper = HistoryKeeper::new(quota, minimum.as_millis() as u64);
+        let request_bytes = SpaceLimits::new(Some(quota), engine.config().max_request_bytes).request_bytes;
+        let mut keeper = HistoryKeeper::new(quota, request_bytes, minimum.as_millis() as u64);
         let start = Instant::now();
         let now_ms = || start.elapsed().as_millis() as u64;
         loop {
@@ -54,6 +55,10 @@ impl History {
                 "error" = status.message.as_ref()
             );
             return false;
+        }
+        // A client may have compacted further meanwhile.
+        if engine.store().compact_revision() > revision {
+            return true;
         }
         self.metrics.balsa_early_compactions_total.inc();
         *self.compacted_at.lock() = Some(Instant::now());
