@@ -194,17 +194,13 @@ fn set_length(out: &mut [u8], at: usize) {
 
 /// Decodes the number and wire type of a field.
 fn key(rest: &mut &[u8], number_max: u64) -> Result<(u64, u64), Malformed> {
-    let key = varint(rest)?;
+    let key = decode_varint(rest)?;
     let number = key >> 3;
     if number == 0 || number > number_max { Err(Malformed::WireFormat) } else { Ok((number, key & 7)) }
 }
 
-fn varint(rest: &mut &[u8]) -> Result<u64, Malformed> {
-    Ok(decode_varint(rest)?)
-}
-
 fn take_delimited<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], Malformed> {
-    let length = usize::try_from(varint(rest)?).map_err(|_| Malformed::WireFormat)?;
+    let length = usize::try_from(decode_varint(rest)?).map_err(|_| Malformed::WireFormat)?;
     rest.split_off(..length).ok_or(Malformed::WireFormat)
 }
 
@@ -213,7 +209,7 @@ fn skip(rest: &mut &[u8], mut number: u64, mut wire: u64) -> Result<(), Malforme
     let mut groups = Vec::new();
     loop {
         match wire {
-            VARINT => drop(varint(rest)?),
+            VARINT => drop(decode_varint(rest)?),
             LENGTH_DELIMITED => drop(take_delimited(rest)?),
             FIXED64 | FIXED32 => {
                 let length = if wire == FIXED64 { 8 } else { 4 };

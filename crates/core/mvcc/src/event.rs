@@ -119,7 +119,7 @@ impl Event {
     /// Returns the length of this event as an encoded `mvccpb.Event`.
     pub fn encoded_len(&self) -> usize {
         let kind = if self.kind == EventKind::Delete { 2 } else { 0 };
-        let field = |bytes: &Bytes| 1 + varint_len(bytes.len() as u64) + bytes.len();
+        let field = |bytes: &Bytes| 1 + prost::length_delimiter_len(bytes.len()) + bytes.len();
         kind + field(&self.record) + self.prev_kv.as_ref().map_or(0, field)
     }
 
@@ -143,10 +143,6 @@ impl Event {
             field(0x1a, prev);
         }
     }
-}
-
-pub(crate) fn varint_len(value: u64) -> usize {
-    prost::encoding::encoded_len_varint(value)
 }
 
 #[cfg(test)]

@@ -42,11 +42,13 @@ pub use types::{
 };
 
 /// Inconsistent persisted state, or an invalid membership change.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Error {
     /// The entry at this index does not follow its predecessor.
+    #[error("the log has a gap at index {0}")]
     LogGap(Index),
     /// The applied index is beyond the end of the log: entries were lost.
+    #[error("applied index {applied} is beyond the last log index {last}: log entries were lost")]
     AppliedBeyondLog {
         /// Applied index of the store.
         applied: Index,
@@ -54,8 +56,10 @@ pub enum Error {
         last: Index,
     },
     /// The commit index is beyond the end of the log: entries were lost.
+    #[error("commit index {0} is beyond the log: log entries were lost")]
     CommitBeyondLog(Index),
     /// The applied index is below the start of the log: the entries in between were compacted.
+    #[error("applied index {applied} is below the start of the log {start}: log entries are missing")]
     AppliedBeforeLog {
         /// Applied index of the store.
         applied: Index,
@@ -63,31 +67,6 @@ pub enum Error {
         start: Index,
     },
     /// The configuration is invalid, or cannot be reached in one step.
+    #[error("invalid conf change: {0}")]
     BadConfChange(&'static str),
 }
-
-impl std::fmt::Display for Error {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Error::LogGap(index) => write!(f, "the log has a gap at index {index}"),
-            Error::AppliedBeyondLog { applied, last } => {
-                write!(
-                    f,
-                    "applied index {applied} is beyond the last log index {last}: log entries were lost"
-                )
-            }
-            Error::AppliedBeforeLog { applied, start } => {
-                write!(
-                    f,
-                    "applied index {applied} is below the start of the log {start}: log entries are missing"
-                )
-            }
-            Error::CommitBeyondLog(commit) => {
-                write!(f, "commit index {commit} is beyond the log: log entries were lost")
-            }
-            Error::BadConfChange(reason) => write!(f, "invalid conf change: {reason}"),
-        }
-    }
-}
-
-impl std::error::Error for Error {}

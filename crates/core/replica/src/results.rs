@@ -227,7 +227,8 @@ impl<C> Default for ApplyResults<C> {
 }
 
 /// An error after which the process must exit, because its state is unknown.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{what}: {error}")]
 pub struct Fatal {
     /// What has failed, as in etcd's log.
     pub what: &'static str,
@@ -242,14 +243,6 @@ impl Fatal {
         move |error| Fatal { what, error: error.to_string(), finding: error.finding() }
     }
 }
-
-impl std::fmt::Display for Fatal {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}: {}", self.what, self.error)
-    }
-}
-
-impl std::error::Error for Fatal {}
 
 impl crate::Classify for Fatal {
     fn finding(&self) -> Option<crate::Finding> {

@@ -209,13 +209,9 @@ pub fn decode_message(bytes: Bytes) -> Result<Message, DecodeError> {
 }
 
 fn conf_change_kind(number: Option<i32>) -> Result<ConfChangeKind, DecodeError> {
-    match number.unwrap_or(0) {
-        0 => Ok(ConfChangeKind::AddNode),
-        1 => Ok(ConfChangeKind::RemoveNode),
-        2 => Ok(ConfChangeKind::UpdateNode),
-        3 => Ok(ConfChangeKind::AddLearnerNode),
-        number => Err(DecodeError::Unknown { what: "conf change type", number }),
-    }
+    let number = number.unwrap_or(0);
+    let kind = u64::try_from(number).ok().and_then(ConfChangeKind::from_number);
+    kind.ok_or(DecodeError::Unknown { what: "conf change type", number })
 }
 
 /// Encodes the payload of an [`EntryKind::ConfChange`] entry.

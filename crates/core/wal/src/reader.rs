@@ -261,7 +261,7 @@ fn all_names(disk: &dyn Disk, dir: &Path) -> Result<Vec<Name>, Error> {
 }
 
 /// Builds a [`Replay`] from the records.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(crate) struct Replayer {
     start: SnapshotRecord,
     found: Option<SnapshotRecord>,
@@ -277,15 +277,7 @@ pub(crate) struct Replayer {
 
 impl Replayer {
     pub(crate) fn new(start: &SnapshotRecord) -> Replayer {
-        Replayer {
-            start: start.clone(),
-            found: None,
-            metadata: None,
-            hard_state: HardState::default(),
-            entries: Vec::new(),
-            omits_data: false,
-            last_index: 0,
-        }
+        Replayer { start: start.clone(), ..Replayer::default() }
     }
 
     /// Processes the next record. Returns a description of the problem if the record is invalid.

@@ -4,7 +4,6 @@
 //! The file is written first ([`save`]), then its WAL record ([`crate::Wal::save_snapshot`]). Files without a record
 //! are ignored.
 
-use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -43,27 +42,6 @@ pub fn write(disk: &dyn Disk, dir: &Path, snapshot: &Snapshot, encoded: &[u8]) -
     disk.rename(&temporary, &path).map_err(Error::io("rename", &temporary))?;
     disk.sync_dir(dir).map_err(Error::io("sync", dir))?;
     Ok(path)
-}
-
-/// Loads the newest readable snapshot that is listed in `valid` ([`crate::snapshot_records`]). Renames unreadable files
-/// to `<name>.broken`.
-pub fn load_newest(disk: &dyn Disk, dir: &Path, valid: &[SnapshotRecord]) -> Result<Option<Snapshot>, Error> {
-    for name in names(disk, dir, ".snap")?.iter().rev() {
-        let path = dir.join(name);
-        match read(disk, &path) {
-            Ok(snapshot) => {
-                if valid.iter().any(|record| (record.index, record.term) == (snapshot.index, snapshot.term)) {
-                    return Ok(Some(snapshot));
-                }
-            }
-            Err(_) => {
-                let mut broken = OsString::from(&path);
-                broken.push(".broken");
-                disk.rename(&path, Path::new(&broken)).map_err(Error::io("rename", &path))?;
-            }
-        }
-    }
-    Ok(None)
 }
 
 /// Reads one `.snap` file.

@@ -34,7 +34,6 @@ pub struct Wal {
     offset: u64,
     /// Length of the last segment after the first write to it. Spares later writes a system call.
     allocated_bytes: Option<u64>,
-    repaired: Option<(PathBuf, u64)>,
     state: HardState,
     /// Commit index of the last hard state that was synced, or written by [`Wal::write`] if syncs are disabled.
     durable_commit: Index,
@@ -93,7 +92,6 @@ impl Unopened {
             encoder: Encoder::new(end.chain),
             offset: end.offset,
             allocated_bytes: None,
-            repaired: None,
             state,
             durable_commit: state.commit,
             last_index,
@@ -107,9 +105,8 @@ impl Unopened {
 
     /// Removes the remains, and prepares the WAL for appending.
     pub fn open(self, options: Options) -> Result<Wal, Error> {
-        let repaired = self.remains.map(|remains| (remains.file, remains.offset));
-        let mut wal = Wal { options, repaired, ..self.wal };
-        repair::clear_after(&*wal.disk, wal.tail(), &self.end, wal.repaired.is_some())?;
+        let mut wal = Wal { options, ..self.wal };
+        repair::clear_after(&*wal.disk, wal.tail(), &self.end, self.remains.is_some())?;
         // The next segment will reuse the sequence number of the empty one.
         if let Some(name) = self.empty {
             let path = wal.dir.join(name.to_string());
@@ -150,18 +147,12 @@ impl Wal {
             snapshot_index: Index(0),
             released_index: Index(0),
             poisoned: false,
-            repaired: None,
         };
         wal.encoder.put_crc();
         wal.encoder.put_metadata(metadata);
         wal.save_snapshot(&SnapshotRecord::default())?;
         wal.publish_tail()?;
         Ok(wal)
-    }
-
-    /// Returns the segment and the offset at which [`Wal::open`] has removed an incomplete write, if it has.
-    pub fn repaired(&self) -> Option<(&Path, u64)> {
-        self.repaired.as_ref().map(|(path, offset)| (path.as_path(), *offset))
     }
 
     /// Locks the WAL and reads the records after the snapshot `start` (by default from the beginning). Removes an

@@ -111,7 +111,7 @@ fn wal_is_compatible_with_go_etcd() {
     let last = replay.entries.last().unwrap().clone();
     println!("{} snapshots, entries up to {}, {:?}", snapshots.len(), last.index, replay.hard_state);
     assert!(snapshots.len() > 1 && last.index >= Index(50));
-    let snapshot = snap::load_newest(&*disk, &snap_dir, &snapshots).unwrap().expect("a .snap file");
+    let snapshot = snap::find(&*disk, &snap_dir, snapshots.last().unwrap()).expect("a .snap file");
     assert_eq!(Some(&snapshot.conf_state), snapshots.last().unwrap().conf_state.as_ref());
     assert_eq!(snapshot.data[0], b'{');
     println!(".snap at {}: {:?}, {} bytes", snapshot.index, snapshot.conf_state, snapshot.data.len());
@@ -132,7 +132,7 @@ fn wal_is_compatible_with_go_etcd() {
     rewrite(&disk, &dir, &snapshots);
     assert!(disk.list(&dir).unwrap().len() > 3);
     let path =
-        snap::save(&*disk, &snap_dir, &snap::load_newest(&*disk, &snap_dir, &snapshots).unwrap().unwrap());
+        snap::save(&*disk, &snap_dir, &snap::find(&*disk, &snap_dir, snapshots.last().unwrap()).unwrap());
     println!("rewrote {}", path.unwrap().display());
     let etcd = Etcd::start(go, &data);
     etcd.check(0..60);

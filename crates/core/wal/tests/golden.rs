@@ -90,5 +90,5 @@ fn snap_file_contains_checksum_and_raft_snapshot() {
     assert_eq!(bytes[bytes.len() - inner.len()..], inner);
     assert_eq!(bytes[0], 0x08);
     let valid = [SnapshotRecord { index: Index(5), term: Term(2), conf_state: None }];
-    assert_eq!(snap::load_newest(&*disk, Path::new("/member"), &valid).unwrap(), Some(snapshot));
+    assert_eq!(snap::find(&*disk, Path::new("/member"), &valid[0]), Some(snapshot));
 }

@@ -40,40 +40,26 @@ fn touch(disk: &MemDisk, names: &[&str]) {
 }
 
 #[test]
-fn newest_valid_snapshot_by_term_and_index_is_loaded() {
+fn snapshot_is_found_by_term_and_index() {
     let disk = disk();
     for (term, index) in [(1, 300), (2, 100), (2, 200), (3, 250)] {
         snap::save(&disk, Path::new(DIR), &snapshot(term, index)).unwrap();
     }
-    let load = |valid: &[SnapshotRecord]| snap::load_newest(&disk, Path::new(DIR), valid).unwrap();
-    assert_eq!(load(&[record(1, 300), record(2, 100), record(2, 200)]), Some(snapshot(2, 200)));
-    assert_eq!(
-        load(&[record(1, 300), record(3, 200)]),
-        Some(snapshot(1, 300)),
-        "index and term must both agree"
-    );
-    assert_eq!(load(&[]), None);
-    assert_eq!(names(&disk).len(), 4);
+    let find = |term, index| snap::find(&disk, Path::new(DIR), &record(term, index));
+    assert_eq!(find(2, 200), Some(snapshot(2, 200)));
+    assert_eq!(find(3, 200), None);
 }
 
 #[test]
-fn unreadable_file_is_renamed_and_the_previous_one_loaded() {
+fn unreadable_file_is_not_found() {
     let disk = disk();
     snap::save(&disk, Path::new(DIR), &snapshot(1, 1)).unwrap();
     let damaged = snap::save(&disk, Path::new(DIR), &snapshot(1, 2)).unwrap();
     touch(&disk, &["0000000000000001-0000000000000003.snap"]);
     disk.flip_bit(&damaged, 500, 1).unwrap();
     assert!(matches!(snap::read(&disk, &damaged), Err(Error::Damaged { file, .. }) if file == damaged));
-    let valid = [record(1, 1), record(1, 2), record(1, 3)];
-    assert_eq!(snap::load_newest(&disk, Path::new(DIR), &valid).unwrap(), Some(snapshot(1, 1)));
-    assert_eq!(
-        names(&disk),
-        [
-            "0000000000000001-0000000000000001.snap",
-            "0000000000000001-0000000000000002.snap.broken",
-            "0000000000000001-0000000000000003.snap.broken"
-        ]
-    );
+    let found = [1, 2, 3].map(|index| snap::find(&disk, Path::new(DIR), &record(1, index)));
+    assert_eq!(found, [Some(snapshot(1, 1)), None, None]);
 }
 
 #[test]
@@ -100,7 +86,7 @@ fn saved_file_is_durable() {
         disk.sync_dir(Path::new("/")).unwrap();
         snap::save(&disk, Path::new(DIR), &snapshot(1, 1)).unwrap();
         let restarted = disk.crash(seed);
-        let loaded = snap::load_newest(&restarted, Path::new(DIR), &[record(1, 1)]).unwrap();
+        let loaded = snap::find(&restarted, Path::new(DIR), &record(1, 1));
         assert_eq!(loaded, Some(snapshot(1, 1)));
     }
 }
@@ -113,7 +99,7 @@ fn power_loss_while_a_snapshot_is_saved_again_keeps_its_file() {
         snap::save(&disk, Path::new(DIR), &snapshot(1, 1)).unwrap();
         disk.crash_at_op(disk.ops() + op);
         let _ = snap::save(&disk, Path::new(DIR), &snapshot(1, 1));
-        let loaded = snap::load_newest(&disk.crash(seed), Path::new(DIR), &[record(1, 1)]).unwrap();
+        let loaded = snap::find(&disk.crash(seed), Path::new(DIR), &record(1, 1));
         assert_eq!(loaded, Some(snapshot(1, 1)), "operation {op}, seed {seed}");
     }
 }

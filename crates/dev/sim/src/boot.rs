@@ -263,7 +263,7 @@ pub(crate) fn repair(
 pub(crate) fn check_snap_file(disk: &MemDisk) -> Result<(), BootError> {
     let records = wal::snapshot_records(disk, Path::new(WAL_DIR))?;
     let newest = records.last().map_or(Index(0), |record| record.index);
-    let found = wal::snap::load_newest(disk, Path::new(SNAP_DIR), &records)?;
+    let found = records.last().and_then(|record| wal::snap::find(disk, Path::new(SNAP_DIR), record));
     if found.map_or(Index(0), |snapshot| snapshot.index) == newest {
         return Ok(());
     }

@@ -257,7 +257,7 @@ impl Message {
 }
 
 /// Size of a gRPC frame header.
-pub(crate) const FRAME_HEADER_BYTES: usize = 5;
+pub const FRAME_HEADER_BYTES: usize = 5;
 
 /// Writes the tag and length of a record: field 2, wire type 2.
 fn put_record_header(out: &mut impl BufMut, len: usize) {
@@ -275,7 +275,7 @@ fn framed_len(len: usize) -> usize {
 }
 
 /// Writes a gRPC frame header: the flag for uncompressed messages, and the length.
-fn put_frame_header(out: &mut impl BufMut, len: usize) {
+pub fn put_frame_header(out: &mut impl BufMut, len: usize) {
     let mut header = [0; FRAME_HEADER_BYTES];
     header[1..].copy_from_slice(&u32::try_from(len).unwrap_or(u32::MAX).to_be_bytes());
     out.put_slice(&header);

@@ -4,8 +4,6 @@ mod huffman;
 mod table;
 mod write;
 
-use std::fmt;
-
 use table::{Entry, Table};
 pub use write::{put_indexed, put_literal, put_status, put_table_size, put_with_indexed_name};
 
@@ -20,16 +18,9 @@ const INTEGER_CONTINUATION_BYTES_MAX: u32 = 5;
 
 /// Error in a header block. The tables of both sides are no longer equal, so the connection must end with
 /// COMPRESSION_ERROR.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{0}")]
 pub struct Error(&'static str);
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.0)
-    }
-}
-
-impl std::error::Error for Error {}
 
 /// Decodes the header blocks of a connection. It must receive all of them in order.
 #[derive(Debug)]

@@ -18,7 +18,8 @@ pub use head::Head;
 pub use stream::{StreamId, StreamMap};
 
 /// Error that ends the connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{what}")]
 pub struct Error {
     /// Error code sent to the client.
     pub reason: Reason,
@@ -34,11 +35,3 @@ impl Error {
         Error::new(Reason::Protocol, what)
     }
 }
-
-impl std::fmt::Display for Error {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(self.what)
-    }
-}
-
-impl std::error::Error for Error {}

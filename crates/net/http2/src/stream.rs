@@ -16,7 +16,7 @@ pub(crate) enum Part {
     Trailers(Bytes),
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Stream {
     /// The client has ended its side.
     pub remote_closed: bool,
@@ -58,26 +58,7 @@ pub(crate) struct Stream {
 
 impl Stream {
     pub fn new(receive_window: i64) -> Stream {
-        Stream {
-            remote_closed: false,
-            local_closed: false,
-            headers_sent: false,
-            send_credit: 0,
-            receive_window,
-            released: 0,
-            head_bytes: 0,
-            unreleased: 0,
-            granted: 0,
-            surplus: 0,
-            waits_for_grant: false,
-            needs_data: false,
-            has_released: false,
-            is_widened: false,
-            content_left: None,
-            waiting: VecDeque::new(),
-            is_queued: false,
-            is_blocked: false,
-        }
+        Stream { receive_window, ..Stream::default() }
     }
 
     /// Counts a received part of the body; `end` marks the last one. Returns false if the body does not match its

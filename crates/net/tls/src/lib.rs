@@ -34,8 +34,6 @@ mod text;
 mod trust;
 mod verify;
 
-use std::fmt;
-
 pub use self::pem::first_pem_block;
 pub use accept::{Acceptor, ClientCertificate, Rejected, Role, ServerStream};
 pub use certificate::common_name;
@@ -51,7 +49,8 @@ pub use suites::Protocols;
 pub use text::{error_text, redact_pkcs11_pin};
 
 /// An error of certificates, settings or handshakes, with the text of etcd.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub struct Error(String);
 
 impl Error {
@@ -65,11 +64,3 @@ impl From<String> for Error {
         Error(text)
     }
 }
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for Error {}

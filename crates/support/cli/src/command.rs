@@ -148,29 +148,15 @@ fn unknown_command_error<R>(root: &'static Command<R>, word: &str) -> UsageError
         .iter()
         .filter(|command| !command.hidden)
         .map(|command| command.name())
-        .filter(|name| *name != "help" && (distance(name, &lower) <= 2 || name.starts_with(&lower)))
+        .filter(|name| {
+            *name != "help" && (strsim::levenshtein(name, &lower) <= 2 || name.starts_with(&lower))
+        })
         .collect();
     if !suggestions.is_empty() {
         text += "\n\nDid you mean this?\n";
         suggestions.iter().for_each(|name| text += &format!("\t{name}\n"));
     }
     UsageError { text, hint: format!("Run '{tool} --help' for usage.") }
-}
-
-/// Levenshtein distance.
-fn distance(left: &str, right: &str) -> usize {
-    let right: Vec<char> = right.chars().collect();
-    let mut row: Vec<usize> = (0..=right.len()).collect();
-    for (i, a) in left.chars().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, b) in right.iter().enumerate() {
-            let substituted = diagonal + usize::from(a != *b);
-            diagonal = row[j + 1];
-            row[j + 1] = substituted.min(row[j] + 1).min(diagonal + 1);
-        }
-    }
-    row[right.len()]
 }
 
 /// Accepts one argument, like cobra's `ExactArgs(1)`.
@@ -290,7 +276,6 @@ mod tests {
             find_in("gt"),
             "unknown command \"gt\" for \"tool\"\n\nDid you mean this?\n\tget\n\tput\n\nRun 'tool --help' for usage."
         );
-        assert_eq!(distance("kitten", "sitting"), 3);
     }
 
     #[test]

@@ -67,17 +67,7 @@ pub(super) fn used_pages(
     order: bool,
     coverage: &Coverage,
 ) -> Result<PageSet, Error> {
-    let mut walk = Walk {
-        pages,
-        used: PageSet::new(meta.hwm),
-        order,
-        inline_left: inline_max(meta),
-        deferred: Vec::new(),
-        visited: 0,
-        scanned: ScanCounter::default(),
-        uncovered_pages: 0,
-        findings: None,
-    };
+    let mut walk = Walk::new(pages, meta, order, None);
     walk.all(meta.root)?;
     walk.freelist(meta)?;
     coverage.record(walk.uncovered_pages);
@@ -87,17 +77,7 @@ pub(super) fn used_pages(
 /// Returns all problems in the tree, including the order of keys and all checksums, and the number of pages without one.
 /// `unused` is the number of pages that are not part of the tree.
 pub(crate) fn check(pages: &Pages, meta: &Meta, unused: u64) -> (Vec<Error>, u64) {
-    let mut walk = Walk {
-        pages,
-        used: PageSet::new(meta.hwm),
-        order: true,
-        inline_left: inline_max(meta),
-        deferred: Vec::new(),
-        visited: 0,
-        scanned: ScanCounter::default(),
-        uncovered_pages: 0,
-        findings: Some(Vec::new()),
-    };
+    let mut walk = Walk::new(pages, meta, true, Some(Vec::new()));
     let walked = walk.all(meta.root).and_then(|()| walk.freelist(meta));
     let mut findings = walk.findings.unwrap_or_default();
     findings.extend(walked.err());
@@ -105,10 +85,6 @@ pub(crate) fn check(pages: &Pages, meta: &Meta, unused: u64) -> (Vec<Error>, u64
         findings.push(Error::damaged(meta.slot(), "pages are neither used nor free"));
     }
     (findings, walk.uncovered_pages)
-}
-
-fn inline_max(meta: &Meta) -> u64 {
-    meta.hwm * u64::from(meta.page_size) / 4
 }
 
 struct Branch<'a> {
@@ -137,6 +113,20 @@ struct Walk<'a> {
 }
 
 impl<'a> Walk<'a> {
+    fn new(pages: &'a Pages, meta: &Meta, order: bool, findings: Option<Vec<Error>>) -> Walk<'a> {
+        Walk {
+            pages,
+            used: PageSet::new(meta.hwm),
+            order,
+            inline_left: meta.hwm * u64::from(meta.page_size) / 4,
+            deferred: Vec::new(),
+            visited: 0,
+            scanned: ScanCounter::default(),
+            uncovered_pages: 0,
+            findings,
+        }
+    }
+
     fn report_error(&mut self, error: Error) -> Result<(), Error> {
         match &mut self.findings {
             Some(findings) if findings.len() < FINDINGS_MAX => {

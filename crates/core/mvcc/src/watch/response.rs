@@ -159,7 +159,7 @@ pub fn encode(events: &[Event]) -> Vec<Bytes> {
 /// Returns the length of an event as a field of the response.
 fn field_len(event: &Event) -> usize {
     let len = event.encoded_len();
-    1 + crate::event::varint_len(len as u64) + len
+    1 + prost::length_delimiter_len(len) + len
 }
 
 impl WatchOutput {

@@ -116,7 +116,7 @@ fn ignored_item_wakes_the_receiver_once_its_sleep_is_light() {
 #[test]
 fn sender_of_a_full_channel_sees_the_free_slot_or_is_notified() {
     loom::model(|| {
-        let channel = Arc::new((SpaceRequest::new(), AtomicUsize::new(0)));
+        let channel = Arc::new((SpaceRequest::default(), AtomicUsize::new(0)));
         let receiving = thread::spawn({
             let channel = channel.clone();
             move || {

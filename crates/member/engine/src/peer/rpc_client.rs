@@ -22,21 +22,14 @@ const TIME_TO_LIVE_PATH: &str = "/leases/internal";
 pub const RENEWALS_PATH: &str = "/balsa/leases";
 
 /// Why a request to another member failed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
     /// The member was not reached, or its response is malformed.
+    #[error("{0}")]
     Failed(String),
     /// The member responded with this status and text.
+    #[error("{0}: {text}", text = .1.trim_end())]
     Refused(StatusCode, String),
-}
-
-impl std::fmt::Display for RequestError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            RequestError::Failed(reason) => f.write_str(reason),
-            RequestError::Refused(status, text) => write!(f, "{status}: {}", text.trim_end()),
-        }
-    }
 }
 
 /// Members of a running cluster, as one member reports them.

@@ -12,8 +12,10 @@ const RECENT: Duration = Duration::from_secs(60);
 const RESOLUTION: Duration = Duration::from_secs(1);
 
 /// Shares the durations of syncs between threads. Only one sync runs at a time, and no lock is held during it.
+#[derive(Default)]
 pub struct SyncTimer(Mutex<State>);
 
+#[derive(Default)]
 struct State {
     running_since: Option<Instant>,
     /// Number of syncs that have ended.
@@ -43,16 +45,6 @@ impl Durations {
 }
 
 impl SyncTimer {
-    pub(super) fn new() -> SyncTimer {
-        SyncTimer(Mutex::new(State {
-            running_since: None,
-            ended: 0,
-            total: Duration::ZERO,
-            last: None,
-            recent: VecDeque::new(),
-        }))
-    }
-
     /// Runs and measures `sync`.
     pub fn measure<T>(&self, sync: impl FnOnce() -> T) -> T {
         let start = Instant::now();
@@ -131,7 +123,7 @@ mod tests {
 
     #[test]
     fn running_sync_is_visible_until_it_ends() {
-        let timer = SyncTimer::new();
+        let timer = SyncTimer::default();
         assert_eq!((timer.running(), timer.last()), (None, None));
         timer.measure(|| assert!(timer.running().is_some()));
         assert_eq!(timer.running(), None);
@@ -140,7 +132,7 @@ mod tests {
 
     #[test]
     fn sync_counts_for_a_minute_after_its_end() {
-        let (timer, base, ms) = (SyncTimer::new(), Instant::now(), Duration::from_millis);
+        let (timer, base, ms) = (SyncTimer::default(), Instant::now(), Duration::from_millis);
         for (start, end) in [(0, 5_000), (5_000, 5_002), (30_000, 30_004)] {
             timer.record(base + ms(start), base + ms(end));
         }
@@ -153,7 +145,7 @@ mod tests {
 
     #[test]
     fn memory_does_not_grow_with_the_number_of_syncs() {
-        let (timer, base, ms) = (SyncTimer::new(), Instant::now(), Duration::from_millis);
+        let (timer, base, ms) = (SyncTimer::default(), Instant::now(), Duration::from_millis);
         (0..2_000).for_each(|n| _ = timer.record(base + ms(100 * n), base + ms(100 * n + 1)));
         assert_eq!(timer.0.lock().recent.len(), 60);
     }

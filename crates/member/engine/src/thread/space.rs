@@ -3,14 +3,10 @@
 use super::sync::{AtomicBool, Ordering, fence};
 
 /// Whether the sender of a channel waits for space.
+#[derive(Default)]
 pub struct SpaceRequest(AtomicBool);
 
 impl SpaceRequest {
-    /// Returns the state of a channel that has space.
-    pub fn new() -> SpaceRequest {
-        SpaceRequest(AtomicBool::new(false))
-    }
-
     /// Requests a notification when the receiver takes an item. The sender must then check the channel again, because
     /// the receiver may have taken an item before it could see the request.
     pub fn set(&self) {
@@ -25,11 +21,5 @@ impl SpaceRequest {
     pub fn take(&self) -> bool {
         fence(Ordering::SeqCst);
         self.0.load(Ordering::SeqCst) && self.0.swap(false, Ordering::SeqCst)
-    }
-}
-
-impl Default for SpaceRequest {
-    fn default() -> SpaceRequest {
-        SpaceRequest::new()
     }
 }

@@ -24,7 +24,7 @@ const NARROW_WINDOW_BYTES: u32 = 1024;
 /// Takes the place of that limit while all connections together hold too much.
 const SHORTAGE_BODIES_BYTES: usize = 128 << 10;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Budget {
     /// Size of heads and unreleased bodies.
     held: usize,
@@ -45,15 +45,9 @@ pub(super) struct Budget {
 impl Budget {
     pub fn new(limits: &Limits) -> Budget {
         Budget {
-            held: 0,
-            heads: 0,
-            is_narrow: false,
-            is_short_of_memory: false,
             held_max: limits.requests_bytes,
-            granted: 0,
             granted_max: limits.body_windows_bytes,
-            exempt: None,
-            waiting: VecDeque::new(),
+            ..Budget::default()
         }
     }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
 use client::relay::{self, Link, Relay};
+use grpc::response_body::{FRAME_HEADER_BYTES, put_frame_header};
 use grpc::status::{Code, Status};
 use http::{HeaderMap, HeaderValue};
 use prost::Message;
@@ -14,7 +15,6 @@ use tokio::time::Instant;
 
 use super::budget::{Budget, Charge};
 
-const FRAME_HEADER_BYTES: usize = 5;
 /// Responses up to this size are part of the fixed cost of a call, and are never refused.
 pub const SMALL_RESPONSE_BYTES: usize = 8 << 10;
 /// `grpc-timeout` has at most eight digits.
@@ -161,12 +161,6 @@ fn framed(message: &[u8]) -> Bytes {
     put_frame_header(&mut out, message.len());
     out.put_slice(message);
     out.into()
-}
-
-/// Writes the frame header of an uncompressed message.
-pub fn put_frame_header(out: &mut Vec<u8>, len: usize) {
-    out.put_u8(0);
-    out.put_u32(u32::try_from(len).unwrap_or(u32::MAX));
 }
 
 fn convert(code: i32, message: &str) -> Status {

@@ -11,7 +11,6 @@ use proto::etcdserverpb::WatchResponse;
 use proto::mvccpb::Event;
 
 use crate::grpc_proxy::budget::{Budget, Charge};
-use crate::grpc_proxy::upstream::put_frame_header;
 
 /// Size at which an outbox is full. The responses for one message of the member may exceed it.
 pub const OUTBOX_BYTES: usize = 4 << 20;
@@ -124,7 +123,10 @@ impl Outbox {
     fn push_entry(&mut self, response: &WatchResponse, events: Option<(Arc<Events>, Range<usize>)>) {
         let len = response.encoded_len();
         let mut head = Vec::with_capacity(5 + len);
-        put_frame_header(&mut head, len + events.as_ref().map_or(0, |(_, part)| part.len()));
+        grpc::response_body::put_frame_header(
+            &mut head,
+            len + events.as_ref().map_or(0, |(_, part)| part.len()),
+        );
         response.encode_raw(&mut head);
         let own_bytes = size_of::<Entry>() + head.len();
         // Events count once, however many watchers of the stream receive them.
