@@ -4,6 +4,7 @@
 //! To run a member within another program, use the crate `balsa`. The tests in `tests/` start the binary.
 
 pub mod config;
+mod hints;
 pub mod lifecycle_log;
 pub mod log;
 pub mod run;

@@ -16,9 +16,9 @@ fn dir_type(config: &Config) -> &'static str {
     let names = match OsDisk.list(Path::new(dir)) {
         Ok(names) => names,
         Err(error) if error.kind() == ErrorKind::NotFound => return "empty",
-        Err(error) => {
-            log::fatal!("failed to list data directory", "dir" = dir, "error" = error.to_string())
-        }
+        Err(error) => exit(
+            &log::line!(Fatal, logger: "", "failed to list data directory", "dir" = dir, "error" = error.to_string()),
+        ),
     };
     for name in names.iter().filter(|name| !["member", "proxy"].contains(&name.as_str())) {
         log::warning!("found invalid file under data directory", "filename" = name, "data-dir" = dir);
@@ -46,14 +46,13 @@ pub fn invocation(config: &Config) {
 
 /// Logs why the member could not start. As in etcd, the last line is "discovery failed" for most errors.
 pub fn failed(error: &(dyn std::error::Error + 'static), registry: &Discovery) {
-    if error.is::<ClientTlsError>() {
-        log::fatal!("listener failed", "error" = error.to_string());
-    }
-    if let Some(SelfSignedError { side, .. }) = error.downcast_ref() {
-        log::fatal!(format!("failed to get {side} self-signed certs"), "error" = error.to_string());
-    }
+    let message = match error.downcast_ref() {
+        Some(SelfSignedError { side, .. }) => format!("failed to get {side} self-signed certs"),
+        None if error.is::<ClientTlsError>() => "listener failed".into(),
+        None => "discovery failed".into(),
+    };
     if !matches!(error.downcast_ref(), Some(BootstrapError::Discovery(_))) {
-        log::fatal!("discovery failed", "error" = error.to_string());
+        exit(&log::line!(Fatal, logger: "", message, "error" = error.to_string()));
     }
     log::warning!(
         "failed to bootstrap; discovery token was already used",
@@ -62,4 +61,10 @@ pub fn failed(error: &(dyn std::error::Error + 'static), registry: &Discovery) {
         "error" = error.to_string()
     );
     log::warning!("do not reuse discovery token; generate a new one to bootstrap a cluster");
+}
+
+fn exit(last: &log::Line) -> ! {
+    crate::hints::write_with_hint(last);
+    log::flush();
+    std::process::exit(1)
 }

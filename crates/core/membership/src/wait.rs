@@ -62,14 +62,12 @@ impl Cause {
             Cause::Incomplete => {
                 "has a database, but no log; mount its volume, or move its data directory away"
             }
-            Cause::Unusable(_) => {
-                "cannot use its data; see its log. To give up that data, start it with an empty data directory"
-            }
+            Cause::Unusable(_) => "cannot use its data; its log says what follows",
             Cause::Replaceable => {
                 "cannot use its data, and is replaced after 30 s if the intact voters are a quorum"
             }
             Cause::Disputed => "has disputed data; 'etcdctl diagnostic' says how to settle that",
-            Cause::Damaged => "has a damaged database; restart it with --auto-repair",
+            Cause::Damaged => "has a damaged database; its log says how that is repaired",
             Cause::Disconnected => "is not connected to the leader; if this lasts, see its log",
             Cause::CatchingUp => "is catching up, and is promoted after that",
             Cause::Empty => "has no data, and is replaced if it stays so for 30 s",

@@ -57,7 +57,7 @@ pub use apply::{
 pub use batch::{BatchEntry, EntryBatch};
 pub use catch_up::DeferredJobs;
 pub use consensus::{Consensus, Work};
-pub use data::advice::{replace_command, shell_word};
+pub use data::advice::{replace_command, shell_word, without_advice};
 pub use data::classify::Classify;
 pub use data::database::Database;
 pub use data::reading::{Findings, Problem, Reading};

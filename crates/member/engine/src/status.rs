@@ -110,7 +110,7 @@ pub fn unreadable(damage: impl std::fmt::Display) -> Status {
 /// Like [`unreadable`], for a user who may read the key of the damaged value.
 pub fn damaged_value(damage: impl std::fmt::Display, value: &mvcc::DamagedValue) -> Status {
     let value = store::describe_damaged_value(value);
-    Status::unknown(format!("{damage}; {value}. To recover the value instead, {}", mvcc::DAMAGE_REMEDY))
+    Status::unknown(format!("{damage}; {}. If no copy is intact, give up the {value}", mvcc::DAMAGE_REMEDY))
 }
 
 /// An error of the store that a client receives.

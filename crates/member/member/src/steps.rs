@@ -199,7 +199,7 @@ impl<'a> Member<'a> {
                 log::warning!(
                     "failed to fetch a copy of the database; retrying",
                     "error" = error,
-                    "damage" = damage
+                    "damage" = replica::without_advice(&damage).to_owned()
                 )
             }
             Step::Start => log::error!("cannot repair the database yet; the member goes on", "error" = error),

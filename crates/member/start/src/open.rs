@@ -46,7 +46,9 @@ pub fn open<'a>(
         lifecycle_log::starting(&config, is_restart);
 
         let begun = Instant::now();
-        let failed = |error: &Error| log::error!("bootstrap failed", "error" = error.to_string());
+        let failed = |error: &Error| {
+            log::error!("bootstrap failed", "error" = replica::without_advice(&error.to_string()).to_owned())
+        };
         let dialer = Dialer::new(&config).map_err(Error::other).inspect_err(failed)?;
         let restored = match is_restart {
             true => files.restart(&config, &dialer).await,

@@ -33,7 +33,8 @@ pub struct Repairer {
 impl Repairer {
     /// `damage` says what is wrong with the database. Must be called inside a runtime.
     pub fn begin(config: &Settings, damage: &str) -> Repairer {
-        log::warning!("repairing the database with a copy from a quorum", "reason" = damage.to_owned());
+        let reason = replica::without_advice(damage).to_owned();
+        log::warning!("repairing the database with a copy from a quorum", "reason" = reason);
         // The next start reports a port that cannot be used.
         let standby = match config.listen_metrics_urls.is_empty() {
             true => None,

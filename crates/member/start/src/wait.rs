@@ -11,7 +11,7 @@ use engine::peer::identity;
 use engine::peer::rpc_client::Cluster;
 use engine::standby::Standby;
 use grpc::http1::HttpHandler;
-use lifecycle::wait::{Action, CALLERS_MAX, Files, NewCluster, Situation, Waiter};
+use lifecycle::wait::{Action, CALLERS_MAX, Files, NewCluster, SEE_ERROR, Situation, Waiter};
 use logging as log;
 use membership::{List, Listed};
 use parking_lot::Mutex;
@@ -336,11 +336,8 @@ impl Rounds<'_> {
         }
 
         let data_dir = &self.wait.config.data_dir;
+        let error = if reason.contains(SEE_ERROR) { error } else { replica::without_advice(error) };
         match (&self.preview, error) {
-            // The error was logged before. Its advice would compete with the offer.
-            (Some(preview), _) if matches!(preview.code(), Some(Ok(_))) => {
-                log::warning!(message, "data-dir" = data_dir, "salvage" = &preview.text, "reason" = &reason);
-            }
             (Some(preview), _) => {
                 log::warning!(
                     message,

@@ -36,6 +36,7 @@ pub use member::config::{
 };
 use member::config::{Settings, features};
 
+use crate::hints;
 use crate::log::{self, Line};
 use check::Problem;
 use file::File;
@@ -66,7 +67,10 @@ impl Exit {
     pub fn end(self) -> ExitCode {
         cli::eprint!("{}", log::without_passwords(&self.stderr));
         cli::print!("{}", self.stdout);
-        self.lines.iter().for_each(log::write);
+        if let Some((last, others)) = self.lines.split_last() {
+            others.iter().for_each(log::write);
+            hints::write_with_hint(last);
+        }
         ExitCode::from(cli::output::exit_status(self.status))
     }
 }
@@ -115,7 +119,8 @@ pub fn load_settings(
             return Err(Exit { stdout: help::flags(), stderr: help::USAGE.into(), ..Exit::default() });
         }
         Args::Invalid(text) => {
-            let stderr = format!("{text}\n{}", help::USAGE);
+            let hint = hints::find(&text).map(|hint| format!("Hint: {hint}\n")).unwrap_or_default();
+            let stderr = format!("{text}\n{hint}{}", help::USAGE);
             return Err(Exit { status: 2, stderr, ..Exit::default() });
         }
     }

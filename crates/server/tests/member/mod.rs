@@ -9,6 +9,7 @@ mod container;
 mod crash;
 mod exposure;
 mod flags;
+mod hints;
 mod http;
 mod inherited;
 mod lifecycle;

@@ -27,6 +27,7 @@ use membership::{List, Listed};
 use store::Member;
 
 pub use self::situation::{Blocker, Files, NewCluster, Restorable, Situation};
+pub use self::unusable::SEE_ERROR;
 
 /// The most callers that are asked in return in one round, or remembered.
 pub const CALLERS_MAX: usize = 16;

@@ -5,6 +5,8 @@ use replica::Finding;
 
 use super::{Action, Situation, Waiter};
 
+/// Part of each reason that leaves the remedy to the error of the member.
+pub const SEE_ERROR: &str = "the error in its log says";
 const CONFLICT: &str = "it may have committed writes that the leader lacks, so it is neither repaired nor replaced. Copy its \
                         files before any restart, after which the leader may overwrite them. If the others have the right \
                         data, give it an empty data directory. If this member has the right data, empty the others";
@@ -40,14 +42,11 @@ impl Waiter {
                 return wait("list its new URLs in the members file, and --update-peer-urls takes effect");
             }
             Finding::Moved => return wait(MOVED),
-            Finding::Refused | Finding::SecondCluster => return wait("the error in its log says what to do"),
+            Finding::Refused | Finding::SecondCluster => return wait(&format!("{SEE_ERROR} what to do")),
             _ if is_salvageable && situation.has_only_copy(list) => {
-                let by_hand = || {
-                    wait(
-                        "no other member has the data, so run 'etcdutl salvage' as the error in its log says",
-                    )
-                };
-                return salvage(situation, finding.summary()).unwrap_or_else(by_hand);
+                let by_hand =
+                    format!("no other member has the data, so run 'etcdutl salvage' as {SEE_ERROR}");
+                return salvage(situation, finding.summary()).unwrap_or_else(|| wait(&by_hand));
             }
             _ if !finding.is_replaceable() => return wait(CONFLICT),
             _ if self.has_seen_conflict || relation == Some(Relation::Behind) => return wait(CONFLICT),

@@ -58,6 +58,11 @@ impl Finding {
     }
 }
 
+/// Returns an error without the advice that follows its cause, for a member that has a remedy under way.
+pub fn without_advice(error: &str) -> &str {
+    ["; ", ". "].iter().fold(error, |text, end| text.split_once(end).map_or(text, |(cause, _)| cause))
+}
+
 /// Returns the command that replaces the member of this name.
 pub fn replace_command(member: &str) -> String {
     format!("etcdctl member replace {}", shell_word(member))

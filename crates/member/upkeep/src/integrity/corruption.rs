@@ -13,8 +13,10 @@ use http::StatusCode;
 use logging as log;
 use mvcc::HashKv;
 use proto::etcdserverpb as pb;
+use replica::DataStatus;
 
 use super::compaction::{ALL_MEMBERS, HashComparison, Tally};
+use super::survey::Survey;
 
 /// Another member and its hash, if it responded.
 #[derive(Clone, Debug)]
@@ -30,7 +32,7 @@ const HASHED_BYTES_PER_SECOND: u64 = 100 << 20;
 /// Compares hashes with the other members before the first request is served.
 ///
 /// # Errors
-/// Another member with the same compact revision has a different hash.
+/// Another member with the same compact revision has a different hash, and does not know that its data is wrong.
 pub async fn initial_check(engine: &Arc<Engine>) -> Result<(), String> {
     let local = hex(engine.id());
     log::info!(
@@ -56,6 +58,13 @@ pub async fn initial_check(engine: &Arc<Engine>) -> Result<(), String> {
     for peer in peer_hashes(engine, own.hash_revision).await {
         let Some(theirs) = peer.hash.filter(|theirs| theirs.hash != own.hash) else { continue };
         let same_compaction = theirs.compact_revision == own.compact_revision;
+        if same_compaction && admits_wrong_data(engine, peer.id).await {
+            log::warning!(
+                "ignored the hash of a peer that reports its data as damaged",
+                "remote-peer-id" = hex(peer.id)
+            );
+            continue;
+        }
         differ |= same_compaction;
         log::warning!(
             match same_compaction {
@@ -78,6 +87,14 @@ pub async fn initial_check(engine: &Arc<Engine>) -> Result<(), String> {
     }
     log::info!("initial corruption checking passed; no corruption", "local-member-id" = local);
     Ok(())
+}
+
+async fn admits_wrong_data(engine: &Engine, id: u64) -> bool {
+    let peer = Vec::from_iter(engine.store().members().list.get(&id).cloned());
+    let survey = Survey::new(engine.peers().dialer(), engine.peers().identity(), &peer).await;
+    survey
+        .statuses()
+        .any(|status| status.id == id && status.data_status.as_ref().is_some_and(DataStatus::is_wrong))
 }
 
 /// Runs the enabled checks until the member stops. Only the leader compares hashes.
