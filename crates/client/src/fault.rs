@@ -36,7 +36,9 @@ impl Advisor<'_> {
         if reason.contains("signed by unknown authority") {
             let advice = match self.files.map_or("", |files| &files.ca_file) {
                 "" => format!("name the certificate of the CA that issued it with {prefix}cacert"),
-                file => format!("{file} of {prefix}cacert does not contain the CA that issued it"),
+                file => format!(
+                    "{file} of {prefix}cacert does not contain the CA that issued it, so give the file of that CA"
+                ),
             };
             return format!("the server's certificate is not trusted: {reason}; {advice}");
         }
@@ -83,10 +85,13 @@ impl Advisor<'_> {
                 format!("the server refused the TLS session ({alert}); its log has the reason")
             }
             "unknown certificate authority" => format!(
-                "the server does not trust the CA that issued the client certificate {cert} of {prefix}cert"
+                "the server does not trust the CA that issued the client certificate {cert} of {prefix}cert; \
+                 give one from the CA in the server's --trusted-ca-file"
             ),
             "expired certificate" => {
-                format!("the client certificate {cert} of {prefix}cert has expired or is not yet valid")
+                format!(
+                    "the client certificate {cert} of {prefix}cert has expired or is not yet valid; renew it"
+                )
             }
             _ => format!(
                 "the server refused the client certificate {cert} of {prefix}cert ({alert}); its log has the reason"

@@ -10,8 +10,11 @@ const PEER_URLS: &str =
 const FORMAT: &str = "every command supports -w simple, and most support -w json";
 const PUT: &str = "to write a key, use 'etcdctl put KEY VALUE'";
 const DEL: &str = "to delete a key, use 'etcdctl del KEY'";
+const VERSION: &str = "use 'etcdctl version'";
 const ENDPOINTS: &str = "name the servers with --endpoints";
 const TLS_FLAGS: &str = "the flags for TLS are --cacert, --cert and --key";
+pub const TXN: &str = "give comparisons such as value(\"KEY\") = \"1\", then commands such as put KEY VALUE for success, then \
+                   those for failure, and an empty line after each of the three parts";
 
 /// For errors of commands.
 pub const FAILURES: &Hints = &[
@@ -33,6 +36,10 @@ pub const FAILURES: &Hints = &[
         "the lease has ended, or its id is not in hexadecimal; see 'etcdctl lease list', or run \
          'etcdctl lease grant SECONDS'",
     ),
+    (
+        "expecting ID in Hex",
+        "give the id as 'etcdctl lease list' shows it; printf %x converts a decimal one, as in JSON",
+    ),
     ("bad TTL", "give the time in seconds, without a unit"),
     ("required revision has been compacted", "that part of the history is deleted; give a later revision"),
     ("is a future revision", "'etcdctl endpoint status -w fields' shows the current revision"),
@@ -46,6 +53,14 @@ pub const FAILURES: &Hints = &[
         "split the data, or raise --max-request-bytes of etcdctl and of all members",
     ),
     ("key is not provided", "the key is empty; check the argument, which may be an unset variable"),
+    (
+        "get command needs one argument",
+        "give a key; all keys are --prefix \"\", and 'etcdctl ls' lists them by folder",
+    ),
+    ("del command needs one argument", "give a key, or with --prefix the beginning of keys"),
+    ("bad number of arguments", "give one key, or --prefix \"\" for all keys; a command follows after --"),
+    ("malformed comparison", TXN),
+    ("invalid txn", TXN),
     ("etcdserver: no leader", DIAGNOSTIC),
     ("etcdserver: request timed out", DIAGNOSTIC),
     ("etcdserver: unhealthy cluster", DIAGNOSTIC),
@@ -64,6 +79,10 @@ pub const FAILURES: &Hints = &[
         "snapshot must be requested to one selected node",
         "name a single member in --endpoints or ETCDCTL_ENDPOINTS",
     ),
+    (
+        ": permission denied",
+        "this user may not use that file; use sudo, or ask its owner for a copy or a chmod",
+    ),
 ];
 
 /// For errors in the command line. Many come from guides to the v2 API.
@@ -79,6 +98,12 @@ pub const USAGE: &Hints = &[
     (
         "unknown command \"backup\"",
         "use 'etcdctl snapshot save FILE', or 'etcdutl backup' for a continuous backup",
+    ),
+    ("unknown flag: --version", VERSION),
+    ("unknown shorthand flag: 'v' in -v", VERSION),
+    (
+        "unknown flag: --ttl",
+        "keys expire with a lease; run 'etcdctl lease grant SECONDS', and give its id to 'etcdctl put --lease=ID'",
     ),
     (
         "unknown shorthand flag",

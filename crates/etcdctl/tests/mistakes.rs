@@ -137,3 +137,27 @@ fn terminal_shows_hints_and_no_json() {
     }
     assert_eq!(run_in_terminal(&endpoints, "get missing"), "");
 }
+
+#[test]
+fn wrong_arguments_get_a_next_step() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = start(dir.path());
+    let endpoints = cluster.endpoints();
+    for line in ["put app/a 1", "put apple 1", "compact 3", "user add root:pw"] {
+        assert_eq!(run(&endpoints, line).0, 0);
+    }
+    for (line, step) in [
+        ("get --prefix", "--prefix \"\""),
+        ("--version", "etcdctl version"),
+        ("put a 1 --ttl=5", "etcdctl lease grant"),
+        ("watch a --rev=1", "--rev=3"),
+        ("lease revoke 7587883611297437955", "printf %x"),
+        ("txn", "an empty line after each"),
+        ("export app", "such as apple"),
+        ("auth enable", ""),
+        ("endpoint health", "ETCDCTL_USER"),
+    ] {
+        let (_, lines) = run(&endpoints, line);
+        assert!(lines.concat().contains(step), "{line}: {lines:?}");
+    }
+}

@@ -98,7 +98,8 @@ async fn health(mut call: Call) -> Result<(), Failure> {
     if all.iter().all(|health| health.error.is_empty()) {
         Ok(())
     } else {
-        Err(Failure::new(code::GENERAL, "unhealthy cluster"))
+        let hint = all.iter().find_map(|health| offline::hints::find(crate::hints::FAILURES, &health.error));
+        Err(offline::hints::add(Failure::new(code::GENERAL, "unhealthy cluster"), hint.as_slice()))
     }
 }
 

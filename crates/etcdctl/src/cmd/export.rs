@@ -5,7 +5,7 @@ use cli::output::StdoutData;
 use client::range;
 use console::Key;
 use revert::export::Encoder;
-use revert::{Scan, State, count_keys};
+use revert::{Neighbours, Scan, State, count_keys};
 
 use super::ls::{explain, hint_at_wildcard, needs_quorum, prefix_argument};
 use super::{CONSISTENCY, import};
@@ -79,12 +79,14 @@ async fn write(state: &State, prefix: &[u8]) -> Result<Counts, Failure> {
     let mut scan = Scan::values(range::prefix(prefix));
     let mut encoder = Encoder::default();
     let mut counts = Counts::default();
+    let mut neighbours = Neighbours::default();
     let mut bar = None;
     let mut text = Vec::new();
     while let Some(page) = scan.next(state).await.map_err(explain)? {
         for kv in &page {
             if kv.lease == 0 {
                 encoder.add(&kv.key, &kv.value, &mut text);
+                neighbours.add(&kv.key[prefix.len()..]);
                 counts.exported += 1;
             } else {
                 counts.leased += 1;
@@ -100,6 +102,8 @@ async fn write(state: &State, prefix: &[u8]) -> Result<Counts, Failure> {
     }
     encoder.finish(&mut text);
     flush(&mut text)?;
+    drop(bar);
+    neighbours.warning(prefix).iter().for_each(|warning| eprintln!("Warning: {warning}"));
     Ok(counts)
 }
 

@@ -71,6 +71,9 @@ fn too_few_args_error() -> Failure {
 }
 
 fn value_from_stdin() -> Result<Bytes, Failure> {
+    if std::io::stdin().is_terminal() {
+        eprintln!("Reading the value from standard input; end it with Ctrl-D, or give it after the key.");
+    }
     let mut value = Vec::new();
     cli::stdio::input().read_to_end(&mut value)?;
     if value.is_empty() { Err(too_few_args_error()) } else { Ok(value.into()) }

@@ -63,7 +63,12 @@ fn parse_section<T>(
         let mut line = Vec::new();
         cli::stdio::input().read_until(b'\n', &mut line).map_err(bad_input_error)?;
         match std::str::from_utf8(&line).map_or(line.trim_ascii(), |text| text.trim().as_bytes()) {
-            _ if !line.ends_with(b"\n") => return Err(bad_input_error("EOF")),
+            _ if !line.ends_with(b"\n") => {
+                return Err(offline::hints::add(
+                    bad_input_error("EOF"),
+                    &[format!("Hint: {}", crate::hints::TXN)],
+                ));
+            }
             [] => return Ok(items),
             line => items.push(read(line)?),
         }

@@ -146,6 +146,12 @@ async fn follow(mut watcher: Watcher, style: Style, command: &[Bytes]) -> Result
         if let Some(reason) = &reason {
             eprintln!("watch was canceled ({reason})");
         }
+        if response.compact_revision > 0 {
+            let oldest = response.compact_revision;
+            eprintln!(
+                "Hint: older changes are deleted; watch with --rev={oldest}, or get the keys and watch from there"
+            );
+        }
         let header = response.header.unwrap_or_default();
         if !response.canceled && response.events.is_empty() {
             println!("progress notify: {}", header.revision);

@@ -29,6 +29,10 @@ pub fn unreachable(url: &str, reason: Option<&str>, setting: &str) -> String {
         "without a port, 443 is used, so add the client port, usually :2379".to_owned()
     } else if address.ends_with(USUAL_PEER_PORT) {
         format!("2380 is usually the peer port, so try the client port, 2379, in {setting}")
+    } else if reason.ends_with("connection refused") && !is_loopback(address) {
+        format!(
+            "{advice}. If it runs, add this address to its --listen-client-urls, which has only localhost by default"
+        )
     } else {
         advice
     };
@@ -47,6 +51,10 @@ pub fn slow_request(url: &str, flag: &str) -> String {
         "{url} is connected, but the request did not finish in time; check with 'etcdctl diagnostic' that the \
          cluster has a quorum, or raise {flag}"
     )
+}
+
+fn is_loopback(address: &str) -> bool {
+    ["127.", "localhost:", "[::1]"].iter().any(|start| address.starts_with(start))
 }
 
 fn syntax_mistake(address: &str) -> Option<&'static str> {
@@ -79,7 +87,10 @@ fn diagnose(reason: &str, setting: &str) -> (String, String) {
         ),
         "i/o timeout" => (
             "the server does not answer",
-            format!("check {setting}, and whether the server is still starting, frozen or overloaded"),
+            format!(
+                "a starting member waits for a quorum, so start the other members. Otherwise check {setting}, and run \
+                 'etcdctl diagnostic'"
+            ),
         ),
         _ if is_dial => {
             ("the address cannot be reached", format!("check {setting}, and the network or the socket"))
@@ -113,6 +124,8 @@ mod tests {
                 &refused,
                 "http://a:1: nothing listens there (connection refused); start the server",
             ),
+            ("http://10.0.0.1:1", &refused, "add this address to its --listen-client-urls"),
+            ("http://a:1", &"i/o timeout".to_owned(), "start the other members"),
             ("http://a:1", &unknown, "the name cannot be resolved (no such host); correct --endpoints"),
             ("http://a:1", &dial("i/o timeout"), "the host does not answer (i/o timeout); check"),
             ("http://a:1", &dial("connect: no route to host"), "cannot be reached (no route to host)"),

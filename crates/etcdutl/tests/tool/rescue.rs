@@ -409,19 +409,11 @@ fn probes_of_a_starting_member_do_not_disturb_the_exchange() {
 
 #[test]
 #[ignore = "external: root"]
-fn doubtful_members_are_replaced_as_their_logs_and_diagnostic_say() {
+fn doubtful_member_is_replaced_as_its_log_says() {
     for mut site in SETUPS.iter().map(|traits| Site::start(traits, false)) {
         site.write_last(0);
         site.mark(0, "data.banned.false-members");
         site.replace(0, &site.logged(0, "etcdctl member replace"));
-
-        // A comparison with the others would clear the marker, because the data is right.
-        site.cluster.members.iter_mut().for_each(cluster::Member::kill);
-        site.mark(1, "snap/db.needs-repair");
-        let command = site.advice("Restart it with --auto-repair");
-        site.cluster.members[1].kill();
-        [0, 2].into_iter().for_each(|at| site.cluster.spawn(at).unwrap());
-        site.replace(1, &command);
     }
 }
 

@@ -106,7 +106,7 @@ fn refuse_outdated_members(listed: &[Member], old: &[Member]) -> Result<(), Erro
 }
 
 /// Applies `log`, replaces the members of the old cluster and the position in its log, and checks the result as a start
-/// would. Returns the result of [`identify`].
+/// would. Returns the result of [`identify`], and whether the alarm NOSPACE is kept.
 pub fn edit(
     options: &Options,
     members: &[Member],
@@ -115,7 +115,7 @@ pub fn edit(
     kind: Kind,
     observer: Observer<'_>,
     cancel: &Cancel,
-) -> Result<(i64, u64), Error> {
+) -> Result<(i64, u64, bool), Error> {
     // Errors contain the path of the original file, because the copy is discarded.
     let failed = |error| Error::database(&options.snapshot, error);
     let map_min_bytes = options.map_min_bytes;
@@ -168,7 +168,7 @@ pub fn edit(
     }
     backend.commit().map_err(failed)?;
     store::Store::inspect(backend).map_err(|error| Error::content(&options.snapshot, error))?;
-    Ok((revision, hash))
+    Ok((revision, hash, kind != Kind::Built && !alarms.is_empty()))
 }
 
 /// Returns the keys of the NOSPACE alarms. CORRUPT is left alone, because it may concern the restored data.

@@ -121,8 +121,11 @@ fn create_files(
         }
     };
     let options = &options;
-    let (revision, hash) = database::edit(options, members, &db, log.as_deref(), kind, observer, cancel)?;
-    let description = format!("revision {revision} from {source} --bump-revision={}", options.revision_bump);
+    let (revision, hash, has_alarm) =
+        database::edit(options, members, &db, log.as_deref(), kind, observer, cancel)?;
+    let alarm = if has_alarm { " with the alarm NOSPACE" } else { "" };
+    let description =
+        format!("revision {revision} from {source}{alarm} --bump-revision={}", options.revision_bump);
     // Former members must get through to hear of their removal.
     let origin =
         if options.identity.is_some() { Vec::new() } else { wal::origin::encode(hash, &description) };

@@ -75,6 +75,7 @@ fn members_restored_with_and_without_nospace_refuse_each_other() {
     };
     assert!(!wal::origin::differ(&origin(&[]), &origin(&[])));
     assert!(wal::origin::differ(&origin(&[]), &origin(&[&[0x08, 7, 0x10, 1]])));
+    assert!(origin(&[&[0x08, 7, 0x10, 1]]).contains("NOSPACE") && !origin(&[]).contains("NOSPACE"));
 }
 
 #[test]

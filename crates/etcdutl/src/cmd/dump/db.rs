@@ -160,6 +160,10 @@ pub fn describe(bucket: Bucket, key: &[u8], value: &[u8]) -> Result<Record, Prob
                 Role::decode(value)?.key_permission.iter().map(|one| permission(one).into()).collect();
             record.with_bytes("role", key).with("permissions", permissions)
         }
+        // This text can have eight bytes too.
+        Bucket::Meta if key == backend::schema::meta::EMULATION => {
+            record.with_bytes("key", key).with_bytes("value", value)
+        }
         _ => simple_value(record.with_bytes("key", key), value),
     })
 }

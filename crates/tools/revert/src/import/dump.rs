@@ -5,6 +5,7 @@ use bytes::Bytes;
 use kubernetes::printable_line;
 
 use super::entry::Entry;
+use crate::Neighbours;
 use crate::spool::{Spool, Stored};
 
 pub const OUT_OF_MEMORY: &str =
@@ -54,11 +55,18 @@ pub(super) struct Builder<'a> {
     keys: Vec<u8>,
     records: Vec<Record>,
     spool: Spool,
+    neighbours: Neighbours,
 }
 
 impl<'a> Builder<'a> {
     pub fn new(options: &'a DumpOptions) -> Builder<'a> {
-        Builder { options, keys: Vec::new(), records: Vec::new(), spool: Spool::new() }
+        Builder {
+            options,
+            keys: Vec::new(),
+            records: Vec::new(),
+            spool: Spool::new(),
+            neighbours: Neighbours::default(),
+        }
     }
 
     pub fn add(&mut self, entry: &Entry, line: usize) -> Result<(), String> {
@@ -73,6 +81,7 @@ impl<'a> Builder<'a> {
                 printable_line(old)
             ));
         };
+        self.neighbours.add(rest);
         let key_len = new.len() + rest.len();
         if entry.key.is_empty() || key_len == 0 {
             return Err(format!(
@@ -91,7 +100,7 @@ impl<'a> Builder<'a> {
 
     /// Sorts the keys. A key may occur twice with the same contents, as in exports whose prefixes overlap.
     pub fn finish(self) -> Result<Dump, String> {
-        let Builder { keys, mut records, spool, .. } = self;
+        let Builder { options, keys, mut records, spool, neighbours } = self;
         let key = |record: &Record| &keys[record.key.clone()];
         let value = |record: &Record| spool.get(record.value).map_err(|error| error.to_string());
         records.sort_unstable_by_key(|record| (key(record), record.line));
@@ -109,7 +118,9 @@ impl<'a> Builder<'a> {
             }
         }
         records.dedup_by_key(|record| key(record));
-        Ok(Dump { keys: keys.into(), records, spool, warnings: Vec::new() })
+        let warnings =
+            Vec::from_iter(options.replace_prefix.as_ref().and_then(|(old, _)| neighbours.warning(old)));
+        Ok(Dump { keys: keys.into(), records, spool, warnings })
     }
 }
 
