@@ -1,5 +1,6 @@
 //! Tests with clusters of several members: replication, repairs, membership changes, and clusters with members of Go etcd.
 
+mod advice;
 mod connections;
 mod contested;
 mod contradictions;

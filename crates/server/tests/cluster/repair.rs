@@ -10,6 +10,7 @@ use cluster::http::Request;
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 use serde_json::Value;
 
+use super::advice::{advice, wait_gone};
 use crate::harness::cluster::Cluster;
 use crate::harness::load::Load;
 use crate::harness::server::eventually;
@@ -18,7 +19,7 @@ use crate::harness::{WAIT_MAX, balsa, go_etcd, http_get, long_tests_enabled};
 /// With snapshots, a member cannot rebuild its database from the WAL.
 const FLAGS: [&str; 2] = ["--auto-repair", "--snapshot-count=50"];
 
-fn start(flags: &[&str]) -> Cluster {
+pub(super) fn start(flags: &[&str]) -> Cluster {
     let cluster = Cluster::start_balsa(3, flags);
     cluster.ctl(0, &["put", "fixed", "precious"]);
     cluster.ctl(0, &["lease", "grant", "1000000"]);
@@ -58,7 +59,7 @@ fn flip(bytes: &mut [u8], bits: u8, text: &[u8]) {
 }
 
 /// Gives a member different data with valid checksums, which only a comparison reveals.
-fn falsify(cluster: &Cluster, at: usize, bits: u8, text: &[u8]) {
+pub(super) fn falsify(cluster: &Cluster, at: usize, bits: u8, text: &[u8]) {
     edit(cluster, at, |bytes| {
         flip(bytes, bits, text);
         backend::bolt::reseal(bytes);
@@ -77,7 +78,7 @@ fn remove_kept_files(cluster: &Cluster, at: usize) -> usize {
     files.len()
 }
 
-fn wait_state(cluster: &Cluster, at: usize, wanted: &str) {
+pub(super) fn wait_state(cluster: &Cluster, at: usize, wanted: &str) {
     let page = || http_get(cluster.members[at].ports.client, "/health?detailed=true&serializable=true");
     let has_state =
         |page: String| serde_json::from_str(&page).is_ok_and(|page: Value| page["data"]["state"] == wanted);
@@ -88,7 +89,7 @@ fn wait_state(cluster: &Cluster, at: usize, wanted: &str) {
     }
 }
 
-fn restart_falsified(cluster: &mut Cluster, at: usize, bits: u8, text: &[u8]) {
+pub(super) fn restart_falsified(cluster: &mut Cluster, at: usize, bits: u8, text: &[u8]) {
     cluster.stop(at);
     falsify(cluster, at, bits, text);
     cluster.spawn(at);
@@ -108,6 +109,23 @@ fn member_that_fails_the_initial_check_of_kubeadm_is_repaired() {
     cluster.wait_log(2, "repaired the database");
     cluster.wait(2);
     assert_eq!(cluster.ctl(2, &["get", "fixed", "--consistency=s"]), "fixed\nprecious\n");
+}
+
+#[test]
+fn initial_check_ignores_a_peer_only_if_that_knows_its_data_to_be_wrong() {
+    let mut cluster = start(&[]);
+    restart_falsified(&mut cluster, 2, 1, b"precious");
+    wait_state(&cluster, 2, "damaged");
+    cluster.stop(0);
+    cluster.members[0].flags.push("--feature-gates=InitialCorruptCheck=true".into());
+    cluster.restart(0);
+    cluster.wait_log(0, "ignored the hash of a peer");
+
+    // Two members that differ cannot tell who is right.
+    cluster.stop(2);
+    restart_falsified(&mut cluster, 0, 2, b"precious");
+    assert_eq!(cluster.wait_exit(0), Some(1));
+    cluster.wait_log(0, "found data inconsistency with peers");
 }
 
 #[test]
@@ -224,7 +242,7 @@ fn flipped_value_is_repaired_and_never_served() {
 }
 
 /// Flips a bit in a value of a running member, and lets a read find it.
-fn damage_value(cluster: &Cluster, at: usize, key: &str, value: &str) {
+pub(super) fn damage_value(cluster: &Cluster, at: usize, key: &str, value: &str) {
     // Commits the write buffer.
     cluster.ctl(at, &["defrag"]);
     edit(cluster, at, |bytes| flip(bytes, 1, value.as_bytes()));
@@ -282,18 +300,18 @@ fn without_an_agreeing_quorum_nothing_is_repaired() {
 }
 
 /// Ends a dispute against a member, as `etcdctl diagnostic` advises.
-fn mark_as_wrong(cluster: &Cluster, at: usize) {
+pub(super) fn mark_as_wrong(cluster: &Cluster, at: usize) {
     std::fs::write(database(cluster, at).with_extension("needs-repair"), "").expect("the marker");
 }
 
-fn wait_repaired(cluster: &Cluster, at: usize) {
+pub(super) fn wait_repaired(cluster: &Cluster, at: usize) {
     cluster.wait_log(at, "repaired the database");
     wait_state(cluster, at, "intact");
     assert_eq!(cluster.ctl(at, &["get", "fixed"]), "fixed\nprecious\n");
 }
 
 /// Returns a cluster in which member 0 leads, and member 2 is stopped and will need a snapshot.
-fn with_lagging_member() -> Cluster {
+pub(super) fn with_lagging_member() -> Cluster {
     let mut cluster = start(&[FLAGS[0], FLAGS[1], "--snapshot-catchup-entries=5"]);
     (0..3).for_each(|at| wait_state(&cluster, at, "intact"));
     cluster.move_leader(0);
@@ -326,8 +344,12 @@ fn copy_of_unnoticed_damage_causes_a_dispute_that_the_operator_settles() {
     eventually("the refusal", || cluster.ctl_of(&[0], &replace).err.contains("db.needs-repair"));
 
     cluster.restart(1);
+    assert!(
+        advice(&cluster, 0, "has other data than another member").contains("member/snap/db.needs-repair")
+    );
     [0, 2].into_iter().for_each(|at| mark_as_wrong(&cluster, at));
     [0, 2].into_iter().for_each(|at| wait_repaired(&cluster, at));
+    wait_gone(&cluster, 0, "has other data than another member");
     assert!(!cluster.log(1).contains("this member is damaged"));
 }
 

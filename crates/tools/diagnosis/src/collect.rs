@@ -12,6 +12,7 @@ use proto::etcdserverpb::{
 use serde::Deserialize;
 use serde_json::Value;
 
+use crate::balancer;
 use crate::error::QueryError;
 use crate::members::{self, Target, reason};
 use crate::metrics::Metrics;
@@ -65,6 +66,13 @@ impl Report {
     pub fn top(&self) -> Top {
         let responses = self.members.iter().flat_map(|member| &member.responses);
         Top::sum(&Vec::from_iter(responses.flat_map(|responses| &responses.load)))
+    }
+
+    /// Returns whether a member has answered linearizable reads, which proves a quorum.
+    pub(crate) fn serves_reads(&self) -> bool {
+        let mut reads =
+            self.members.iter().flat_map(|member| &member.responses).flat_map(|responses| &responses.reads);
+        reads.any(|reads| reads.error.is_none())
     }
 
     /// Returns whether the members that respond agree that they are connected to `peer`.
@@ -212,7 +220,7 @@ async fn collect_public(client: &Client, report: &Report) -> Option<Report> {
     let (mut found, mut members) = (BTreeMap::new(), Vec::new());
     for refusing in report.members.iter().filter(|member| member.is_refused()) {
         let client = client.for_endpoint(&refusing.endpoint);
-        let details = details(&client).await?;
+        let details = details(&client, 0).await?;
         let page = health::Page::deserialize(&details).ok().filter(|page| page.leader_id.is_none())?;
         for peer in &page.peers {
             found.entry(id(&peer.member_id)?).or_insert(("", Err(QueryError::from(""))));
@@ -222,7 +230,8 @@ async fn collect_public(client: &Client, report: &Report) -> Option<Report> {
             .await
             .map(|page| Metrics::parse(page.body()))
             .map_err(|error| error.to_string());
-        let (id, (pages, clock_ahead_s)) = (id(&page.member_id)?, pages(&client).await);
+        let id = id(&page.member_id)?;
+        let (pages, clock_ahead_s) = pages(&client, id).await;
         let (status, members, hash, reads, writes, load, certificates) = Default::default();
         let responses = MemberResponses {
             status,
@@ -306,12 +315,13 @@ async fn query_member(
     probes_writes: bool,
 ) -> Result<MemberResponses, QueryError> {
     let status = client.status(StatusRequest {}).await?;
+    let id = status.header.unwrap_or_default().member_id;
     let listed = client.member_list(MemberListRequest { linearizable: false });
     // Learners refuse the call.
     let members = if status.is_learner { Vec::new() } else { listed.await.unwrap_or_default().members };
     // Requested before the probes, so that it does not include them.
     let load = top::report(client).await.ok().flatten();
-    let ((mut pages, clock_ahead_s), reads) = tokio::join!(pages(client), async {
+    let ((mut pages, clock_ahead_s), reads) = tokio::join!(pages(client, id), async {
         if status.is_learner { None } else { Some(probe(|| read(client)).await) }
     });
     let metrics = page.as_ref().map(|page| Metrics::parse(page)).map_err(Clone::clone);
@@ -319,7 +329,7 @@ async fn query_member(
     let writes = if probes_writes && !status.is_learner { Some(probe_writes(client).await) } else { None };
     let certificates = certificates(client, metrics.as_ref().ok()).await;
     // Requested last, so that it includes the syncs of the probes.
-    let details = details(client).await;
+    let details = details(client, id).await;
     pages.extend(details.as_ref().map(|details| ("health-details.json", format!("{details:#}\n"))));
     let details = details.unwrap_or_default();
     Ok(MemberResponses {
@@ -338,14 +348,14 @@ async fn query_member(
 }
 
 /// Returns the detailed health page, which Go etcd lacks. The request needs no quorum.
-async fn details(client: &Client) -> Option<Value> {
-    let response = client.http_get("/health?detailed=true&serializable=true").await.ok()?;
+async fn details(client: &Client, id: u64) -> Option<Value> {
+    let response = balancer::page(client, id, "/health?detailed=true&serializable=true").await.ok()?;
     serde_json::from_str::<Value>(response.body()).ok().filter(|page| page.get("syncs").is_some())
 }
 
 /// Returns what a Balsa member knows about its own data.
 pub async fn data_health(client: &Client) -> Option<health::Data> {
-    let page = details(client).await?;
+    let page = details(client, 0).await?;
     health::Data::deserialize(&page["data"]).ok()
 }
 
@@ -360,13 +370,13 @@ async fn certificates(client: &Client, metrics: Option<&Metrics>) -> Vec<(String
 }
 
 /// Returns the HTTP pages of a member, and how far its clock is ahead of the local one, in seconds.
-async fn pages(client: &Client) -> (Vec<(&'static str, String)>, Option<f64>) {
+async fn pages(client: &Client, id: u64) -> (Vec<(&'static str, String)>, Option<f64>) {
     let mut pages = Vec::new();
     let mut ahead_s = None;
     for (name, path) in
-        [("version.json", "/version"), ("variables.json", "/debug/vars"), ("health.json", "/health")]
+        [("variables.json", "/debug/vars"), ("version.json", "/version"), ("health.json", "/health")]
     {
-        let page = match client.http_get(path).await {
+        let page = match balancer::page(client, id, path).await {
             Ok(response) => {
                 let date = response.headers().get("date").and_then(|date| date.to_str().ok());
                 let date = date.and_then(|date| httpdate::parse_http_date(date).ok());
@@ -374,7 +384,7 @@ async fn pages(client: &Client) -> (Vec<(&'static str, String)>, Option<f64>) {
                 let body = response.into_body();
                 if path == "/debug/vars" { secrets::remove(&body) } else { body }
             }
-            Err(error) => format!("no response: {}\n", reason(&error)),
+            Err(error) => format!("no response: {error}\n"),
         };
         pages.push((name, page));
     }

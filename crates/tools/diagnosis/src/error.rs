@@ -16,6 +16,10 @@ impl QueryError {
         !matches!(self.kind, ErrorKind::Timeout | ErrorKind::Unreachable | ErrorKind::Tls | ErrorKind::Other)
     }
 
+    pub(crate) fn is_timeout(&self) -> bool {
+        self.kind == ErrorKind::Timeout
+    }
+
     /// Returns whether other credentials are needed.
     pub fn is_denial(&self) -> bool {
         matches!(self.kind, ErrorKind::Unauthenticated | ErrorKind::PermissionDenied)

@@ -7,6 +7,7 @@
 //! All of it also works with members of Go etcd.
 #![allow(missing_docs, reason = "internal crate")]
 
+mod balancer;
 pub mod changes;
 pub mod collect;
 pub mod error;

@@ -5,8 +5,11 @@ use client::{Client, Error};
 use futures_util::future::join_all;
 use proto::etcdserverpb::{AlarmMember, AlarmType, Member, MemberListRequest, StatusRequest, StatusResponse};
 
+use crate::balancer;
 use crate::error::QueryError;
 use crate::metrics::Metrics;
+
+const OPEN_ATTEMPTS: usize = 3;
 
 /// A member and how to reach it.
 #[derive(Clone)]
@@ -17,6 +20,8 @@ pub struct Target {
     /// Client for this member alone, or the reason why it cannot be reached.
     pub client: Result<Client, QueryError>,
     endpoints: Vec<String>,
+    /// The given endpoints that lead to several members.
+    balancers: Vec<String>,
 }
 
 /// Returns whether a call has timed out, or the cluster cannot serve it at the moment.
@@ -108,11 +113,8 @@ pub async fn find(client: &Client) -> (Vec<Target>, Option<String>) {
 /// Like [`find`], but also asks the `known` members that have responded, because the endpoints of `client` may be down.
 pub(crate) async fn find_again(client: &Client, known: &[Target]) -> (Vec<Target>, Option<String>) {
     let others = known.iter().filter(|target| target.client.is_ok()).map(|target| &target.endpoint);
-    let others = others.filter(|endpoint| !client.endpoints().contains(endpoint));
-    let given = client.endpoints().iter().chain(others).map(|endpoint| async move {
-        let client = client.for_endpoint(endpoint);
-        (endpoint.clone(), identify(&client).await.map(|id| (id, client)))
-    });
+    let others = BTreeSet::from_iter(others.filter(|endpoint| !client.endpoints().contains(endpoint)));
+    let given = client.endpoints().iter().chain(others).map(|endpoint| open(client, endpoint));
     let given = join_all(given).await;
     let (mut list_error, mut listed) = ("no endpoint responds".to_owned(), None::<(&Client, Vec<Member>)>);
     for (_, client) in given.iter().filter_map(|(_, connected)| connected.as_ref().ok()) {
@@ -139,7 +141,13 @@ pub(crate) async fn find_again(client: &Client, known: &[Target]) -> (Vec<Target
         let id = connected.as_ref().map_or(0, |(id, _)| *id);
         let member = Member { id, client_ur_ls: vec![endpoint.clone()], ..Member::default() };
         let endpoints = vec![endpoint.clone()];
-        Target { member, endpoint, client: connected.map(|(_, client)| client), endpoints }
+        Target {
+            member,
+            endpoint,
+            client: connected.map(|(_, client)| client),
+            endpoints,
+            balancers: Vec::new(),
+        }
     });
     (unlisted.collect(), Some(list_error))
 }
@@ -166,28 +174,58 @@ pub(crate) async fn strays(client: &Client, targets: &[Target]) -> Vec<(String, 
 /// An endpoint from the flags, with the id of its member.
 type ConfiguredEndpoint = (String, Result<(u64, Client), QueryError>);
 
+async fn open(client: &Client, endpoint: &str) -> ConfiguredEndpoint {
+    let mut attempts = 1;
+    loop {
+        let client = client.for_endpoint(endpoint);
+        match identify(&client).await {
+            // A balancer may have chosen a member that is down.
+            Err(error) if !error.is_response() && !error.is_timeout() && attempts < OPEN_ATTEMPTS => {
+                attempts += 1
+            }
+            result => return (endpoint.to_owned(), result.map(|id| (id, client))),
+        }
+    }
+}
+
 async fn targets(client: &Client, mut members: Vec<Member>, given: &[ConfiguredEndpoint]) -> Vec<Target> {
     members.sort_by(|left, right| left.name.cmp(&right.name));
+    let connected =
+        || given.iter().filter_map(|(endpoint, connected)| Some((endpoint, connected.as_ref().ok()?)));
     let targets = members.into_iter().map(|member| async move {
-        let is_own = |connected: &Result<(u64, Client), QueryError>| {
-            connected.as_ref().is_ok_and(|(id, _)| *id == member.id)
-        };
         // Advertised URLs may not be reachable from here, for example behind a forwarded port.
-        let own = given.iter().filter(|(_, connected)| is_own(connected)).map(|(endpoint, _)| endpoint);
-        let endpoints: Vec<String> = own.chain(&member.client_ur_ls).cloned().collect();
+        let own = || connected().filter(|(_, (id, _))| *id == member.id);
+        let endpoints =
+            Vec::from_iter(own().map(|(endpoint, _)| endpoint).chain(&member.client_ur_ls).cloned());
         let endpoint = endpoints.first().cloned().unwrap_or_default();
-        let mut target = Target { member, endpoint, client: Err("".into()), endpoints };
-        target.connect(client).await;
+        // Another connection could lead to another member.
+        let kept = own().next().map(|(_, (_, client))| client.clone()).ok_or("".into());
+        let mut target = Target { member, endpoint, client: kept, endpoints, balancers: Vec::new() };
+        if target.client.is_err() {
+            target.connect(client).await;
+        }
         target
     });
-    join_all(targets).await
+    let mut targets = join_all(targets).await;
+
+    if targets.iter().any(|target| target.client.is_err()) {
+        let mut balancers = Vec::new();
+        for (endpoint, (id, _)) in connected() {
+            balancers.extend(balancer::is_balanced(client, endpoint, *id).await.then(|| endpoint.clone()));
+        }
+        for target in &mut targets {
+            target.balancers.clone_from(&balancers);
+            target.connect_through_balancer(client).await;
+        }
+    }
+    targets
 }
 
 impl Target {
     /// Connects to the first endpoint at which the member responds.
     pub async fn connect(&mut self, client: &Client) {
         let mut failed = None;
-        for endpoint in &self.endpoints {
+        for endpoint in self.endpoints.iter().filter(|endpoint| !self.balancers.contains(endpoint)) {
             let client = client.for_endpoint(endpoint);
             let error = match identify(&client).await {
                 Ok(id) if id == self.member.id || self.member.id == 0 => {
@@ -202,7 +240,25 @@ impl Target {
             };
             failed.get_or_insert(error);
         }
-        self.client = Err(failed.unwrap_or_else(|| "it has not started yet".into()));
+        let absence = if self.endpoints.is_empty() {
+            "it has not started yet"
+        } else {
+            "only other members respond there"
+        };
+        self.client = Err(failed.unwrap_or_else(|| absence.into()));
+        self.connect_through_balancer(client).await;
+    }
+
+    async fn connect_through_balancer(&mut self, client: &Client) {
+        for endpoint in &self.balancers {
+            if self.client.is_err()
+                && !self.endpoints.is_empty()
+                && let Some(client) = balancer::connect(client, endpoint, self.member.id).await
+            {
+                self.endpoint.clone_from(endpoint);
+                self.client = Ok(client);
+            }
+        }
     }
 
     /// Returns the name of the member, or what else identifies it.
@@ -216,7 +272,7 @@ impl Target {
 }
 
 /// Returns the id of the member at the first endpoint of `client`.
-async fn identify(client: &Client) -> Result<u64, QueryError> {
+pub(crate) async fn identify(client: &Client) -> Result<u64, QueryError> {
     client.check_connection().await?;
     let status = client.status(StatusRequest {}).await?;
     Ok(status.header.unwrap_or_default().member_id)
@@ -224,24 +280,22 @@ async fn identify(client: &Client) -> Result<u64, QueryError> {
 
 /// Returns the metrics of each member: from the pages at `urls`, or from the client URLs if there are none.
 pub async fn metrics(client: &Client, targets: &[Target], urls: &[String]) -> Vec<Result<String, String>> {
-    let fetch = |client: Client| async move {
-        let response = client.http_get("/metrics").await.map_err(|error| reason(&error))?;
+    let fetch = |client: Client, id: u64| async move {
+        let response = balancer::page(&client, id, "/metrics").await?;
         match response.status().is_success() {
             true => Ok(response.into_body()),
             false => Err(format!("GET /metrics: {}", response.status())),
         }
     };
     if urls.is_empty() {
-        let pages = targets
-            .iter()
-            .map(|target| async move { fetch(target.client.clone().map_err(|error| error.text)?).await });
+        let pages = targets.iter().map(|target| async move {
+            fetch(target.client.clone().map_err(|error| error.text)?, target.member.id).await
+        });
         return join_all(pages).await;
     }
-    let pages = join_all(urls.iter().map(|url| fetch(client.for_endpoint(url)))).await;
+    let pages = join_all(urls.iter().map(|url| fetch(client.for_endpoint(url), 0))).await;
     let page_of = |target: &Target| {
-        let id = format!("{:x}", target.member.id);
-        let is_own =
-            |page: &&String| Metrics::parse(page).by_label("etcd_server_id", "server_id") == [(&*id, 1.0)];
+        let is_own = |page: &&String| balancer::author(page) == Some(golang::hex(target.member.id));
         let own = pages.iter().flatten().find(is_own).cloned();
         own.ok_or_else(|| {
             let errors: Vec<&str> =

@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use proto::etcdserverpb::{Member, MemberListRequest, StatusRequest, StatusResponse};
 use serde_json::Value;
 
+use crate::balancer;
 use crate::changes::{Changes, PrefixShares};
 use crate::error::QueryError;
 use crate::members::{self, Target};
@@ -94,10 +95,14 @@ impl Sampler {
         let time = Instant::now();
         let pages = members::metrics(&self.client, &self.targets, &self.metrics_urls).await;
         let statuses = self.targets.iter().map(|target| async move {
-            target.client.clone()?.status(StatusRequest {}).await.map_err(QueryError::from)
+            let status = target.client.clone()?.status(StatusRequest {}).await?;
+            // A new connection through a balancer can lead to another member.
+            let is_own = [0, status.header.unwrap_or_default().member_id].contains(&target.member.id);
+            if is_own { Ok(status) } else { Err(QueryError::from("another member responds there")) }
         });
         let variables = self.targets.iter().map(|target| async move {
-            let page = target.client.as_ref().ok()?.http_get("/debug/vars").await.ok()?;
+            let page =
+                balancer::page(target.client.as_ref().ok()?, target.member.id, "/debug/vars").await.ok()?;
             Some(SlowRequest::parse(page.body()))
         });
         let (statuses, slow_requests) = tokio::join!(join_all(statuses), join_all(variables));

@@ -20,6 +20,11 @@ pub(super) fn is_sick(responses: &MemberResponses) -> bool {
     faults(responses).any(|fault| fault.is_sick)
 }
 
+pub(super) fn has_lagging_peer(responses: &MemberResponses, peer: &MemberReport) -> bool {
+    faults(responses)
+        .any(|fault| fault.cause == "lagging_peer" && fault.peer_id == Some(golang::hex(peer.member.id)))
+}
+
 pub(super) fn find(report: &Report) -> Vec<Finding> {
     let mut found = Vec::new();
     for (member, responses) in responding(report) {

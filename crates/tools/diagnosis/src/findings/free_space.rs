@@ -22,7 +22,7 @@ pub(super) fn find(report: &Report) -> Vec<Finding> {
 }
 
 /// Returns the free bytes and the name of the fullest directory that lacks space.
-fn shortage(responses: &MemberResponses) -> Option<(u64, &str)> {
+pub(super) fn shortage(responses: &MemberResponses) -> Option<(u64, &str)> {
     let database_bytes = u64::try_from(responses.status.db_size).unwrap_or(0);
     let needed_bytes = |dir: &str| if dir == "database" { LOW_BYTES.max(database_bytes) } else { LOW_BYTES };
     let dirs = responses.metrics.as_ref().ok()?.by_label("balsa_disk_free_bytes", "dir");

@@ -2,7 +2,8 @@
 use serde_json::Value;
 
 use super::Severity::{Critical, Warning};
-use super::{Finding, finding, quorum, responding};
+use super::remedy::{Remedy, offer};
+use super::{Finding, damage, finding, quorum, responding};
 use crate::collect::{MemberResponses, Report};
 
 const RENEWAL: &str = "Renew expired certificates with the tool that issued them, such as `etcdutl init DIR --renew`, which \
@@ -74,13 +75,12 @@ pub(super) fn no_response(report: &Report) -> Finding {
         format!(
             "A certificate is refused, as the errors below say. Check --cacert, --cert and --key. {RENEWAL}"
         )
+    } else if report.survey.clusters.is_empty() {
+        "Check --endpoints, and that this machine reaches them. A member that does not start says why in its last log lines.".into()
     } else {
-        format!(
-            "Check that the members run, that --endpoints is right, and that this machine reaches them. A member that does not start \
-             gives the reason in its last log line. If the logs have \"cluster ID mismatch\", the members were first started with \
-             different values of --initial-cluster or its token, and the wrong ones need an empty data directory. Go etcd is also \
-             silent after a start without a quorum; if a majority is lost for good, stop it and see `etcdutl recover --help`. {SALVAGE}"
-        )
+        "Members run, because a peer port answers, but they serve no clients without a quorum. Start the others. If a \
+             majority is lost for good, see `etcdutl recover --help`."
+                .into()
     };
     finding(Critical, "No member responds.", advice)
 }
@@ -148,15 +148,12 @@ fn option(responses: &MemberResponses, name: &str, as_name: &str) -> String {
         .map_or(String::new(), |value| format!(" --{as_name}={value}"))
 }
 
-/// Returns the advice for a cluster in which all members that respond are damaged.
-pub(super) fn salvage(report: &Report) -> String {
+/// Returns the commands that preview a salvage of each member that responds.
+pub(super) fn salvage_commands(report: &Report) -> String {
     let command = |(member, responses): (&crate::collect::MemberReport, _)| {
         format!("`etcdutl salvage {} --dry-run` for {}", location(responses, "old-wal-dir"), member.name)
     };
-    format!(
-        "No member that responds is intact. Stop them, run {}, and go on with the newest result, or restore a backup. A restart may be refused.",
-        Vec::from_iter(responding(report).map(command)).join(" and ")
-    )
+    Vec::from_iter(responding(report).map(command)).join(" and ")
 }
 
 fn describe_backup(backup: &Value) -> String {
@@ -178,12 +175,9 @@ fn last_resort(report: &Report) -> String {
             .zip(details["raft"]["last_index"].as_u64())
             .unwrap_or((status.raft_term, status.raft_index))
     };
-    let intact = || {
-        responding(report)
-            .filter(|(_, responses)| !responses.status.errors.iter().any(|error| error == super::DAMAGED))
-    };
+    let intact = || responding(report).filter(|(_, responses)| !damage::is_damaged(responses));
     let Some((member, best)) = intact().max_by_key(|(_, responses)| end(responses)) else {
-        return format!("{} {SALVAGE}", salvage(report));
+        return format!("{} {SALVAGE}", offer(report, [Remedy::SalvageSurvivors(salvage_commands(report))]));
     };
     let mut ends = Vec::from_iter(responding(report).map(|(member, responses)| {
         let ((term, index), revision) =
@@ -204,12 +198,8 @@ fn last_resort(report: &Report) -> String {
         let location = location(responses, "old-wal-dir");
         format!("{} has later entries than any intact member, so first see what 'etcdutl salvage {location} --dry-run' finds there. ", member.name)
     });
-    format!(
-        "{SALVAGE} {}If the others are lost for good, and not merely unreachable ({}), stop all members, run `{command}` on the machine of {}, and start that member.",
-        String::from_iter(ahead),
-        ends.join("; "),
-        member.name
-    )
+    let remedy = Remedy::Recover { command, name: member.name.clone(), ends: ends.join("; ") };
+    format!("{SALVAGE} {}{}", String::from_iter(ahead), offer(report, [remedy]))
 }
 
 /// Finds members that doubt their own history, and endpoints that belong to no member.
@@ -251,13 +241,20 @@ pub(super) fn flags(report: &Report) -> Vec<Finding> {
         finding(
             if report.members.len() > 1 { Critical } else { Warning },
             problem,
-            "Remove the flag from its settings, and then restart it.",
+            "Remove the flag from its settings before its next start.",
         )
     });
     // The advice for a split includes the new URLs.
-    let moved = names(report, has_moved).filter(|_| !report.survey.is_split()).map(|names| {
-        let problem = format!("The flags of {names} have other peer URLs than the cluster has stored.");
-        finding(super::Severity::Note, problem, "If its address has changed, run `etcdctl member update`, or restart all members with --update-peer-urls.")
+    let moved = responding(report).filter(|(_, responses)| has_moved(responses) && !report.survey.is_split());
+    let moved = moved.map(|(member, _)| {
+        let problem =
+            format!("The flags of {} have other peer URLs than the cluster has stored.", member.name);
+        let advice = offer(report, [Remedy::UpdatePeerUrls(member.member.id)]);
+        finding(
+            super::Severity::Note,
+            problem,
+            advice + " If all have moved, restart them with --update-peer-urls.",
+        )
     });
     forced.into_iter().chain(moved).collect()
 }

@@ -2,13 +2,15 @@
 //! the setting with which all members apply transactions alike.
 use golang::Release;
 
+use super::remedy::{Remedy, offer};
 use super::{Critical, Finding, Note, Warning, finding};
 use crate::collect::Report;
 
 const PROBLEM: &str = "Authentication is enabled, and this release of Go etcd permits calls that Balsa and newer releases \
-    refuse, such as listing the members without a login. From 3.5.28 and 3.6.9 on, that concerns only transactions.";
+    refuse, such as listing the members or asking for the status without a login. From 3.5.28 and 3.6.9 on, that concerns only transactions.";
 const ADVICE: &str = "Check your clients before a switch or an upgrade. Patroni up to 4.1.0 lists the members before it logs \
-    in, and would fail at its next start: upgrade it first. Listing alarms and granting leases also need a login. Compacting \
+    in, and would fail at its next start: upgrade it first. RabbitMQ's peer discovery calls Status before it logs in, so \
+    with a password its nodes would not boot. Listing alarms and granting leases also need a login. Compacting \
     and changing alarms need the role root. See \"Stricter permissions\" in docs/switching.md.";
 
 pub(super) fn find(report: &Report) -> Vec<Finding> {
@@ -74,9 +76,9 @@ pub(super) fn difference(report: &Report) -> Option<Finding> {
             .to_owned()
     } else {
         let names = Vec::from_iter(differing.iter().map(|member| member.name.as_str())).join(", ");
-        format!("Restart {names} with {}, one member at a time.", setting(target))
+        offer(report, [Remedy::Restart { names, setting: setting(target) }])
     };
     let advice = remedy + " Then compare the data with `etcdctl endpoint hashkv --cluster --explain`.";
-    let severity = if super::hashes(report).is_empty() { Warning } else { Critical };
+    let severity = if super::damage::hashes(report).is_empty() { Warning } else { Critical };
     Some(finding(severity, problem, advice))
 }

@@ -1,10 +1,7 @@
 //! Reports a root password that protects nothing.
+use super::remedy::{Remedy, offer};
 use super::{Finding, Warning, finding, responding};
 use crate::collect::Report;
-
-const ADVICE: &str = "Clients can read and write all keys without it, because it applies only to a new cluster. Give \
-    them credentials, run `etcdctl user add root` with that password (`user passwd root` if the user exists), and then \
-    `etcdctl auth enable`. To stay without authentication, remove the password from the settings.";
 
 pub(super) fn find(report: &Report) -> Vec<Finding> {
     let members = responding(report).filter(|(_, responses)| responses.health().root_password_unused);
@@ -14,5 +11,10 @@ pub(super) fn find(report: &Report) -> Vec<Finding> {
     }
     let problem =
         format!("Authentication is off, although a root password is configured on {}.", names.join(", "));
-    vec![finding(Warning, problem, ADVICE)]
+    let advice = format!(
+        "Clients can read and write all keys without it, because it applies only to a new cluster. {} To stay without \
+         authentication, remove the password from the settings.",
+        offer(report, [Remedy::EnableAuth])
+    );
+    vec![finding(Warning, problem, advice)]
 }

@@ -2,15 +2,49 @@
 use golang::{quote, size};
 use load::{Filler, SpaceUse};
 
-use super::{Finding, Note, QUOTA_SHARE_MAX, Warning, finding, quota_share, responding};
-use crate::collect::Report;
+use super::remedy::{Remedy, offer};
+use super::{Finding, Note, QUOTA_SHARE_MAX, Warning, finding, list_matching_members, responding};
+use crate::collect::{MemberResponses, Report};
+use crate::members;
+
+const UNUSED_SHARE_MAX: f64 = 0.5;
+/// Less unused space is not worth a defragmentation.
+const UNUSED_BYTES_MIN: f64 = 100e6;
+
+pub(super) fn quota(report: &Report) -> Vec<Finding> {
+    let share = |responses: &MemberResponses| {
+        let share = quota_share(responses)?;
+        (share >= QUOTA_SHARE_MAX).then(|| format!("{:.0} %", share * 100.0))
+    };
+    let problem = list_matching_members(report, share)
+        .map(|list| format!("The database is near its quota or above: {list}.{}", cause(report)));
+    let advice = format!("At the quota the cluster refuses writes. {}", advice_for_database(report));
+    problem.map(|problem| finding(Warning, problem, advice)).into_iter().collect()
+}
+
+/// Returns the size of the database as a share of its quota.
+pub fn quota_share(responses: &MemberResponses) -> Option<f64> {
+    members::quota_share(&responses.status, responses.metrics.as_ref().ok())
+}
+
+#[allow(clippy::cast_precision_loss)] // sizes are far below 2^52
+pub(super) fn unused(report: &Report) -> Vec<Finding> {
+    let unused = |responses: &MemberResponses| {
+        let (size, used) = (responses.status.db_size as f64, responses.status.db_size_in_use as f64);
+        let is_wasteful = size - used >= UNUSED_BYTES_MIN && size - used >= size * UNUSED_SHARE_MAX;
+        is_wasteful.then(|| format!("{:.0} of {:.0} MB", (size - used) / 1e6, size / 1e6))
+    };
+    let problem = list_matching_members(report, unused)
+        .map(|list| format!("Much of the database file is unused: {list}."));
+    problem.map(|problem| finding(Note, problem, offer(report, [Remedy::Defragment]))).into_iter().collect()
+}
 
 fn usage(report: &Report) -> Option<&SpaceUse> {
     responding(report).find_map(|(_, responses)| responses.load.as_ref()?.space.as_ref())
 }
 
 /// Returns sentences to append to a problem, if a member has told what fills it.
-pub(super) fn cause(report: &Report) -> String {
+fn cause(report: &Report) -> String {
     let Some(usage) = usage(report) else { return String::new() };
     let [live, history, free] = [usage.live_bytes, usage.history_bytes, usage.free_bytes].map(size);
     let (what, rows) = match usage.filler() {
@@ -31,9 +65,15 @@ pub(super) fn has_room(report: &Report) -> bool {
 }
 
 pub(super) fn advice_for_database(report: &Report) -> String {
-    let filler = usage(report).map(SpaceUse::filler);
+    // Go etcd does not say what fills it, but its sizes show free pages.
+    let is_mostly_free =
+        |responses: &MemberResponses| responses.status.db_size_in_use < responses.status.db_size / 2;
+    let filler = match responding(report).any(|(_, responses)| is_mostly_free(responses)) {
+        true => Some(Filler::FreePages),
+        false => usage(report).map(SpaceUse::filler),
+    };
     let mut advice = advice(report, filler, "--quota-backend-bytes")
-        + " Balsa then releases the space and clears the alarm. If the alarm stays, run `etcdctl alarm disarm`. With Go etcd, run `etcdctl defrag --cluster` first.";
+        + " Balsa then releases the space and clears the alarm by itself. If it stays, as with Go etcd, run this command again.";
     let mut rules = responding(report).filter_map(|(_, responses)| responses.health().history);
     if filler.is_none_or(|filler| filler == Filler::History) && rules.any(|rule| rule.minimum_s.is_none()) {
         advice += &format!(" {}.", load::EARLY_COMPACTION_ADVICE);
@@ -56,6 +96,9 @@ pub(super) fn early_compactions(report: &Report) -> Vec<Finding> {
 }
 
 pub(super) fn advice(report: &Report, filler: Option<Filler>, flag: &str) -> String {
+    if filler == Some(Filler::FreePages) {
+        return format!("Most of the file is free pages. {}", offer(report, [Remedy::Defragment]));
+    }
     let text = match filler {
         Some(filler) => format!("Of the used space, {}", filler.advice(flag)),
         None => format!("`etcdctl console` shows what uses the space. If {}", Filler::History.advice(flag)),
@@ -64,7 +107,7 @@ pub(super) fn advice(report: &Report, filler: Option<Filler>, flag: &str) -> Str
     let is_plain = |url: &str| url.chars().all(|c| c.is_ascii_alphanumeric() || "/.:_-[]".contains(c));
     let source = responding(report)
         .find(|(member, responses)| is_plain(&member.endpoint) && !responses.status.is_learner);
-    let Some((member, responses)) = source.filter(|_| filler != Some(Filler::FreePages)) else {
+    let Some((member, responses)) = source else {
         return text + ".";
     };
     let revision = responses.status.header.unwrap_or_default().revision;
@@ -74,5 +117,5 @@ pub(super) fn advice(report: &Report, filler: Option<Filler>, flag: &str) -> Str
         &format!("'{}'", member.endpoint),
         &report.connection,
     );
-    format!("{text}. This does both for the history so far: `{command}`.")
+    format!("{text}. {}", offer(report, [Remedy::Compact(command)]))
 }

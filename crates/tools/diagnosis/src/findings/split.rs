@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use proto::etcdserverpb::Member;
 
 use super::outage::{flag, has_members_file, has_moved};
+use super::remedy::{Remedy, offer};
 use super::{Critical, Finding, Warning, finding, responding};
 use crate::collect::Report;
 use crate::survey::View;
@@ -71,7 +72,7 @@ fn remedy(report: &Report, clusters: &[Cluster<'_>]) -> String {
     }
     if clusters.iter().any(|cluster| cluster.has_served() && cluster.lacks_leader()) {
         steps.push(
-            "A cluster without a quorum needs its other members, or `etcdutl recover`, to go on.".to_owned(),
+            "A cluster without a quorum needs its other members, or what `etcdutl recover --help` describes, to go on.".to_owned(),
         );
     }
     steps.push(format!(
@@ -94,18 +95,14 @@ fn remedy(report: &Report, clusters: &[Cluster<'_>]) -> String {
             Some(entry) if entry.client_ur_ls.is_empty() => steps.push(format!(
                 "Start {name} with --initial-cluster-state=existing, and with all members in --initial-cluster."
             )),
-            Some(entry) => steps
-                .push(format!("For {name}, run `etcdctl member replace {:x}`, and start it as printed.", entry.id)),
+            Some(entry) => steps.push(offer(report, [Remedy::Rejoin { cluster: kept.id(), name, id: entry.id }])),
             None => unlisted.push(name),
         }
     }
     if !unlisted.is_empty() {
-        steps.push(format!(
-            "Add {}, one at a time: run `etcdctl member add NAME --learner --peer-urls=URL`, start the member with the printed \
-             settings, and run `etcdctl member promote ID`.",
-            unlisted.join(" and ")
-        ));
+        steps.push(offer(report, [Remedy::AddAgain { cluster: kept.id(), names: unlisted.join(" and ") }]));
     }
+    steps.dedup();
     steps.join(" ")
 }
 
@@ -115,13 +112,8 @@ fn correct_peer_url(report: &Report, view: &View) -> Option<String> {
     let is_default = view.members.len() == 1 && entry.peer_ur_ls == ["http://localhost:2380"];
     let is_outdated = responding(report)
         .any(|(member, responses)| view.addresses.contains(&member.endpoint) && has_moved(responses));
-    (is_default || is_outdated).then(|| {
-        format!(
-            "First store the real peer URL of {}: `etcdctl member update {:x} --peer-urls=URL`.",
-            name(view),
-            entry.id
-        )
-    })
+    let remedy = Remedy::StorePeerUrl { cluster: view.cluster_id, name: name(view), id: entry.id };
+    (is_default || is_outdated).then(|| offer(report, [remedy]))
 }
 
 /// Finds a cluster of one whose flags describe a larger one. The endpoints may include none of the others.

@@ -1,10 +1,13 @@
 //! Tests of the rules.
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use proto::etcdserverpb::{HashKvResponse, Member, ResponseHeader, StatusResponse};
 use serde_json::Value;
 
+use super::damage::LAST_REPAIR;
+use super::disk::WAL_SYNCS;
 use super::*;
+use crate::collect::Latency;
 use crate::error::QueryError;
 use crate::metrics::Metrics;
 use crate::survey::{Survey, View, Wait};
@@ -110,7 +113,9 @@ fn lost_members_and_leaders_are_found() {
     assert_eq!(findings_after(|report| stop(&mut report.members[2])), m3);
     let found = findings_after(|report| {
         report.members[1..].iter_mut().for_each(stop);
-        report.members[0].responses.iter_mut().for_each(|responses| responses.status.leader = 0);
+        let responses = report.members[0].responses.as_mut().unwrap();
+        responses.status.leader = 0;
+        responses.reads = Some(Latency { took: Vec::new(), error: Some("timeout".into()) });
     });
     assert!(found.starts_with("Critical: The cluster has no leader"), "{found}");
     assert!(found.ends_with(m3), "{found}");
@@ -118,6 +123,7 @@ fn lost_members_and_leaders_are_found() {
     stop(&mut report.members[2]);
     assert!(find(&report)[0].advice.contains("`etcdctl member replace 3`"));
     stop(&mut report.members[1]);
+    report.members[0].responses.as_mut().unwrap().reads = None;
     assert!(find(&report).iter().all(|finding| !finding.advice.contains("etcdctl member")), "no majority");
     let found = findings_after(|report| report.members.iter_mut().for_each(stop));
     assert!(found.starts_with("Critical: No member responds."), "{found}");
@@ -412,7 +418,7 @@ fn alarm_nospace_costs_no_history_if_no_member_is_full() {
         let mut report = healthy_report();
         let status = &mut report.members[2].responses.as_mut().unwrap().status;
         status.errors.push("memberID:9 alarm:NOSPACE".to_owned());
-        status.db_size = db_size;
+        (status.db_size, status.db_size_in_use) = (db_size, db_size);
         find(&report).remove(0).advice
     };
     assert!(advice(1_000_000_000).starts_with("Run `etcdctl alarm disarm`"));
@@ -589,4 +595,61 @@ fn downtime_of_a_restarted_member_is_no_bad_link() {
     assert_eq!(found([30, 20, 10], 2, "1"), cut, "the restarted member reports it");
     assert_eq!(found([10, 10, 10], 0, "3"), cut, "all have started together");
     assert_eq!(found([300, 200, 100], 0, "3"), cut, "the restart is long ago");
+}
+
+#[test]
+fn only_remedies_name_commands_that_change_a_cluster() {
+    let commands = [
+        "member remove",
+        "member replace",
+        "member add",
+        "member update",
+        "member promote",
+        "alarm disarm",
+        "etcdctl defrag",
+        "etcdctl compact",
+        "auth enable",
+        "backup restore",
+        "needs-repair",
+        "--auto-repair",
+    ];
+    for entry in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/src/findings")).unwrap() {
+        let path = entry.unwrap().path();
+        if !path.ends_with("remedy.rs") && !path.ends_with("tests.rs") {
+            let text = std::fs::read_to_string(&path).unwrap();
+            assert_eq!(commands.iter().find(|command| text.contains(**command)), None, "{path:?}");
+        }
+    }
+}
+
+#[test]
+fn cluster_that_serves_reads_has_not_lost_its_silent_members() {
+    let found = findings_after(|report| {
+        report.members[1..].iter_mut().for_each(|member| member.responses = Err("timeout".into()));
+    });
+    assert!(found.starts_with("Warning: m2 may be running") && !found.contains("Critical"), "{found}");
+}
+
+#[test]
+fn damaged_value_is_repaired_while_any_copy_may_be_intact() {
+    let advice = |damaged: &[usize], down: &[usize]| {
+        let mut report = healthy_report();
+        for at in damaged {
+            let responses = report.members[*at].responses.as_mut().unwrap();
+            let error = "bolt page 4 is damaged: wrong checksum; damaged value of the key \"a: b\" at revision 2: overwrite it";
+            responses.hash = Some(Err(error.into()));
+        }
+        down.iter().for_each(|at| report.members[*at].responses = Err("timeout".into()));
+        let problem = "m1 has a damaged value of the key \"a: b\" at revision 2.";
+        let found = find(&report).into_iter().find(|finding| finding.problem == problem).unwrap();
+        assert_eq!(found.severity, Critical);
+        found.advice
+    };
+    assert!(
+        advice(&[0], &[]).contains("`etcdctl member replace 1`") && !advice(&[0], &[]).contains("overwrite")
+    );
+    assert!(advice(&[0], &[2]).starts_with("The next step needs the other members"));
+    assert!(advice(&[0, 1], &[2]).starts_with("The next step needs the other members"));
+    assert!(advice(&[0, 1], &[]).contains("`etcdctl member remove 1` while it runs"));
+    assert!(advice(&[0, 1, 2], &[]).contains("Then overwrite it."));
 }

@@ -1,0 +1,85 @@
+//! Finds slow disks.
+use load::health::{SyncLatency, Syncs};
+
+use super::{
+    Finding, Note, OBSERVATIONS_MIN, Warning, faults, finding, list_matching_members, quantile_above,
+};
+use crate::collect::{MemberResponses, Report};
+use crate::text::seconds;
+
+/// etcd's recommended limits for the duration of WAL fsyncs and backend commits.
+const SYNC_MAX_S: f64 = 0.010;
+const COMMIT_MAX_S: f64 = 0.025;
+/// A single sync of this duration delays all writes noticeably. It is the bound of a bucket in etcd's histograms.
+const STALL_S: f64 = 0.256;
+/// Limit of the mean duration of the last minute's syncs, and the number of syncs from which it applies.
+const RECENT_MEAN_MAX_S: f64 = 0.050;
+const RECENT_SYNCS_MIN: u32 = 10;
+pub(super) const WAL_SYNCS: &str = "etcd_disk_wal_fsync_duration_seconds";
+const DISK_ADVICE: &str = "Use a fast SSD that etcd does not share with other programs. Slow disks delay writes and can \
+    cost the leader its leadership.";
+
+pub(super) fn slow_syncs(report: &Report) -> Vec<Finding> {
+    let slow = |name: &'static str, file: fn(Syncs) -> SyncLatency, max: f64| {
+        move |responses: &MemberResponses| {
+            let recent_ms = file(responses.health().syncs).last_minute.max_ms;
+            quantile_above(responses, name, max).filter(|_| recent_ms.is_none_or(|ms| ms / 1000.0 > max))
+        }
+    };
+    let syncs = list_matching_members(report, slow(WAL_SYNCS, |syncs: Syncs| syncs.wal, SYNC_MAX_S));
+    let commits = list_matching_members(
+        report,
+        slow("etcd_disk_backend_commit_duration_seconds", |syncs: Syncs| syncs.database, COMMIT_MAX_S),
+    );
+    let parts = [
+        syncs.map(|list| format!("1 % of the syncs of the log take longer than 10 ms: {list}.")),
+        commits.map(|list| format!("1 % of the database's commits take longer than 25 ms: {list}.")),
+    ];
+    let slow: Vec<String> = parts.into_iter().flatten().collect();
+    if slow.is_empty() {
+        return Vec::new();
+    }
+    vec![finding(Warning, format!("The disk is slow. {}", slow.join(" ")), DISK_ADVICE)]
+}
+
+/// Finds a disk that has become slow. The quantiles since the start hide this for a long time.
+pub(super) fn recent_syncs(report: &Report) -> Vec<Finding> {
+    let slow = |responses: &MemberResponses| {
+        slow_recent_syncs(responses).filter(|_| !faults::has_bad_disk(responses))
+    };
+    let problem = list_matching_members(report, slow)
+        .map(|list| format!("The disk is slow. Syncs of the last minute: {list}."));
+    problem.map(|problem| finding(Warning, problem, DISK_ADVICE)).into_iter().collect()
+}
+
+fn slow_recent_syncs(responses: &MemberResponses) -> Option<String> {
+    let Syncs { wal, database } = responses.health().syncs;
+    let above = |ms: Option<f64>, max_s: f64| ms.map(|ms| ms / 1000.0).filter(|s| *s > max_s).map(seconds);
+    // A commit of the database may write much, and requests do not wait for it.
+    [(wal, "log", 1.0), (database, "database", 4.0)].into_iter().find_map(|(syncs, file, factor)| {
+        let recent = &syncs.last_minute;
+        if let Some(took) = above(syncs.running_ms, STALL_S * factor) {
+            return Some(format!("{file}: unfinished after {took}"));
+        }
+        if let Some(took) = above(recent.max_ms, STALL_S * factor) {
+            return Some(format!("{file}: up to {took}"));
+        }
+        let mean = above(recent.mean_ms, RECENT_MEAN_MAX_S * factor)?;
+        (recent.count >= RECENT_SYNCS_MIN).then(|| format!("{file}: {mean} on average"))
+    })
+}
+
+/// Finds very slow syncs that the other rules miss. Go etcd does not report when they happened.
+pub(super) fn rare_stalls(report: &Report) -> Vec<Finding> {
+    let stalls = |responses: &MemberResponses| {
+        let syncs = responses.metrics.as_ref().ok()?.histogram(WAL_SYNCS);
+        let (slow, all) = (syncs.count_above(STALL_S), syncs.count());
+        let is_reported = quantile_above(responses, WAL_SYNCS, SYNC_MAX_S).is_some()
+            || slow_recent_syncs(responses).is_some();
+        (slow > 0.0 && all >= OBSERVATIONS_MIN && !is_reported).then(|| format!("{slow} of {all}"))
+    };
+    let problem = list_matching_members(report, stalls)
+        .map(|list| format!("Some syncs of the log have taken longer than {}: {list}.", seconds(STALL_S)));
+    let advice = "If their number grows, the disk is slow now. Watch it with `etcdctl debug`.";
+    problem.map(|problem| finding(Note, problem, advice)).into_iter().collect()
+}
