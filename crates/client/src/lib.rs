@@ -62,6 +62,8 @@ pub struct Client {
     tokens: Arc<parking_lot::RwLock<Tokens>>,
     timeout: Option<Duration>,
     accepts_damage: bool,
+    /// Whether no call may go without a token.
+    requires_token: bool,
 }
 
 impl Client {
@@ -92,6 +94,7 @@ impl Client {
             tokens: Arc::new(parking_lot::RwLock::new(Tokens::new(options.token.clone()))),
             timeout: options.dial_limit(),
             accepts_damage: false,
+            requires_token: false,
             options: Arc::new(options),
         })
     }
@@ -112,15 +115,25 @@ impl Client {
     /// Returns a client with the same settings that only uses the given endpoint, for requests to a specific member.
     #[must_use]
     pub fn for_endpoint(&self, endpoint: &str) -> Client {
-        let options = Options { endpoints: vec![endpoint.to_owned()], ..(*self.options).clone() };
-        Client {
-            balancer: Arc::new(Balancer::new(&options, &self.tls)),
-            tls: Arc::clone(&self.tls),
-            options: Arc::new(options),
-            tokens: Arc::clone(&self.tokens),
-            timeout: self.timeout,
-            accepts_damage: self.accepts_damage,
-        }
+        self.reconnected(Options { endpoints: vec![endpoint.to_owned()], ..(*self.options).clone() })
+    }
+
+    /// Returns a client with the same settings and its own connection, which acts only as this user. Each of its calls
+    /// carries a token, so that the cluster never falls back on the name in the client's certificate.
+    ///
+    /// # Errors
+    /// An error of the authentication, including "authentication is not enabled". Renewals of the token fail likewise.
+    pub async fn log_in(&self, name: &str, password: &str) -> Result<Client, Error> {
+        let user = Some((name.to_owned(), password.to_owned()));
+        let options = Options { user, token: None, ..(*self.options).clone() };
+        let client = Client { tokens: Arc::default(), requires_token: true, ..self.reconnected(options) };
+        client.authenticate().await?;
+        Ok(client)
+    }
+
+    fn reconnected(&self, options: Options) -> Client {
+        let balancer = Arc::new(Balancer::new(&options, &self.tls));
+        Client { balancer, options: Arc::new(options), ..self.clone() }
     }
 
     /// Returns the configured endpoints.
@@ -143,9 +156,13 @@ impl Client {
         self.balancer.first_dialer().certificate_expiry().await
     }
 
-    /// Returns a client that uses the same connection without a password or a token.
+    /// Returns a client that uses the same connection without a password or a token. One from [`Client::log_in`] keeps
+    /// them.
     #[must_use]
     pub fn without_user(&self) -> Client {
+        if self.requires_token {
+            return self.clone();
+        }
         let options = Arc::new(Options { user: None, token: None, ..(*self.options).clone() });
         Client { options, tokens: Arc::default(), ..self.clone() }
     }
@@ -159,8 +176,13 @@ impl Client {
         // Some versions of etcd reject even this call if it has an expired token.
         let anonymous = Client { tokens: Arc::default(), ..self.clone() };
         match anonymous.fetch_token(AuthenticateRequest { name, password }).await {
+            Ok(response) if self.requires_token && !tokens::is_usable(&response.token) => {
+                return Err(tonic::Status::unauthenticated(error::INVALID_TOKEN).into());
+            }
             Ok(response) => self.tokens.write().insert(self.endpoints(), response.token),
-            Err(Error::Server(status)) if status.message() == error::AUTH_NOT_ENABLED => {
+            Err(Error::Server(status))
+                if status.message() == error::AUTH_NOT_ENABLED && !self.requires_token =>
+            {
                 *self.tokens.write() = Tokens::default();
             }
             Err(error) => return Err(error),

@@ -187,6 +187,7 @@ impl Relay {
             Options { endpoints: vec![route.balancer.url(connection.endpoint)], ..self.options.clone() };
         let client = Client {
             accepts_damage: false,
+            requires_token: false,
             balancer: Arc::new(Balancer::new(&options, &self.tls)),
             options: Arc::new(options),
             tls: self.tls.clone(),

@@ -25,6 +25,11 @@ impl Tokens {
     }
 }
 
+/// Returns whether a token can be sent, and differs from having none.
+pub(crate) fn is_usable(token: &str) -> bool {
+    !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
