@@ -4,7 +4,8 @@
 //!
 //! `history` helps to find the moment, and `read` opens its [`State`]. `compare` turns that and the present into a
 //! [`Plan`], which `objects` adapts to Kubernetes, `preview` shows and `apply` writes. `import` makes a plan from a
-//! [`Dump`] instead, for `etcdctl import`, and `export` writes such a file.
+//! [`Dump`] instead, for `etcdctl import`, and `export` writes such a file. `transfer` makes one that copies or
+//! renames keys.
 
 mod apply;
 mod compare;
@@ -17,8 +18,10 @@ mod objects;
 mod plan;
 mod preview;
 mod read;
+mod rights;
 mod selection;
 mod spool;
+mod transfer;
 
 pub use apply::Outcome;
 pub use error::{Error, Result};
@@ -26,7 +29,9 @@ pub use import::{Dump, DumpError, DumpOptions};
 pub use neighbours::Neighbours;
 pub use plan::{Action, Options, Plan, Skip, Step};
 pub use read::{Backup, Exported, KeyRange, Scan, SnapshotFile, State};
+pub use rights::{KeySet, Rights};
 pub use selection::{Keys, Selection, shell_word};
+pub use transfer::Transfer;
 
 /// Returns a number of keys in words.
 pub fn count_keys(count: usize) -> String {

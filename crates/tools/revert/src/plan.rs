@@ -173,10 +173,18 @@ pub struct Step {
     pub(crate) lease: i64,
     /// Whether the present object is another one with the same name.
     pub(crate) replaces: bool,
+    /// The key of which this is the new name.
+    pub(crate) source: Option<Box<Source>>,
     pub(crate) past: Stored,
     pub(crate) present: Stored,
     pub(crate) object: Option<Box<Object>>,
     pub(crate) position: Position,
+}
+
+/// A key that is deleted in the transaction of a step, which requires this revision of it.
+pub(crate) struct Source {
+    pub key: Bytes,
+    pub mod_revision: i64,
 }
 
 impl Step {
@@ -251,6 +259,7 @@ impl Plan {
             action,
             skip,
             replaces,
+            source: None,
             mod_revision: present.map_or(0, |kv| kv.mod_revision),
             lease: past.map_or(0, |kv| kv.lease),
             past: keep(past)?,

@@ -6,6 +6,7 @@ mod undo;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
+use bytes::Bytes;
 use client::{Client, range};
 use futures_util::future::join_all;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -149,8 +150,12 @@ impl Writer<'_> {
         let attempt = async || -> Result<TxnResponse> {
             let mut txn = TxnRequest::default();
             for step in batch.iter().map(|at| &self.plan.steps[*at]) {
-                txn.compare.push(is_unchanged(step));
+                txn.compare.push(is_unchanged(&step.key, step.mod_revision));
                 txn.success.push(operation(step, self.plan.spool.get(step.past)?));
+                if let Some(source) = &step.source {
+                    txn.compare.push(is_unchanged(&source.key, source.mod_revision));
+                    txn.success.push(deletion(&source.key));
+                }
             }
             Ok(self.client.txn(txn).await?)
         };
@@ -200,7 +205,12 @@ impl Writer<'_> {
             let step = &self.plan.steps[at];
             let mut response = self.client.range(range::key(step.key.clone())).await?;
             match response.kvs.pop() {
-                kv if kv.as_ref().map_or(0, |kv| kv.mod_revision) == step.mod_revision => rest.push(at),
+                kv if kv.as_ref().map_or(0, |kv| kv.mod_revision) == step.mod_revision => {
+                    match self.has_source(step).await? {
+                        true => rest.push(at),
+                        false => self.skip(at, Skip::Conflict),
+                    }
+                }
                 None if was_repeated && step.action == Action::Delete => {
                     self.outcome.written += 1;
                     // The revision of the deletion is unknown, but lies between these.
@@ -218,27 +228,39 @@ impl Writer<'_> {
         Ok(rest)
     }
 
+    /// Returns whether the key that a step renames is as in the preview, or there is none.
+    async fn has_source(&self, step: &Step) -> Result<bool> {
+        let Some(source) = &step.source else { return Ok(true) };
+        let kv = State::of_cluster(self.client).get(&source.key).await?;
+        Ok(kv.is_some_and(|kv| kv.mod_revision == source.mod_revision))
+    }
+
     fn skip(&mut self, at: usize, reason: Skip) {
         self.plan.steps[at].skip = Some(reason);
         self.outcome.skipped.push(at);
     }
 }
 
-fn is_unchanged(step: &Step) -> Compare {
+fn is_unchanged(key: &Bytes, mod_revision: i64) -> Compare {
     Compare {
-        key: step.key.clone(),
+        key: key.clone(),
         target: CompareTarget::Mod.into(),
         result: CompareResult::Equal.into(),
-        target_union: Some(TargetUnion::ModRevision(step.mod_revision)),
+        target_union: Some(TargetUnion::ModRevision(mod_revision)),
         ..Compare::default()
     }
 }
 
 fn operation(step: &Step, value: Vec<u8>) -> RequestOp {
-    let key = step.key.clone();
-    let request = match step.action {
-        Action::Delete => RequestDeleteRange(DeleteRangeRequest { key, ..DeleteRangeRequest::default() }),
-        _ => RequestPut(PutRequest { key, value: value.into(), lease: step.lease, ..PutRequest::default() }),
-    };
-    RequestOp { request: Some(request) }
+    if step.action == Action::Delete {
+        return deletion(&step.key);
+    }
+    let put =
+        PutRequest { key: step.key.clone(), value: value.into(), lease: step.lease, ..PutRequest::default() };
+    RequestOp { request: Some(RequestPut(put)) }
+}
+
+fn deletion(key: &Bytes) -> RequestOp {
+    let request = DeleteRangeRequest { key: key.clone(), ..DeleteRangeRequest::default() };
+    RequestOp { request: Some(RequestDeleteRange(request)) }
 }

@@ -54,7 +54,8 @@ pub fn put_back(queue: &mut VecDeque<usize>, steps: Vec<usize>) {
 }
 
 pub fn size(step: &Step) -> usize {
-    2 * step.key.len() + step.past.len
+    let source_len = step.source.as_ref().map_or(0, |source| source.key.len());
+    2 * (step.key.len() + source_len) + step.past.len
 }
 
 fn len(steps: &[Step], queue: &VecDeque<usize>, limits: &Limits) -> usize {

@@ -3,7 +3,6 @@ mod dump;
 mod entry;
 mod input;
 mod parse;
-mod permissions;
 mod scalar;
 
 use bytes::Bytes;
@@ -25,7 +24,7 @@ use crate::spool::Stored;
 use crate::{Action, Error, Keys, Plan, Result, Selection, Skip, State, Step};
 
 /// Half of the default of `--max-txn-ops`.
-const BATCH_KEYS_MAX: usize = 64;
+pub(crate) const BATCH_KEYS_MAX: usize = 64;
 /// Of keys and values in the file. The cluster's values probably have similar sizes.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 const CONCURRENT_BATCHES: usize = 4;
@@ -108,6 +107,7 @@ async fn compare(
                 mod_revision: present.map_or(0, |kv| kv.mod_revision),
                 lease: 0,
                 replaces: false,
+                source: None,
                 past: record.value,
                 present: Stored::default(),
                 object: None,
@@ -134,7 +134,7 @@ fn batches(mut records: &[Record]) -> impl Iterator<Item = &[Record]> {
 /// Returns those of the keys that exist, in their order.
 ///
 /// Each key has its own range, because a wider one could contain many other keys, or some that the user may not read.
-async fn read(client: &Client, keys: &[Bytes]) -> Result<Vec<KeyValue>> {
+pub(crate) async fn read(client: &Client, keys: &[Bytes]) -> Result<Vec<KeyValue>> {
     if keys.is_empty() {
         return Ok(Vec::new());
     }
