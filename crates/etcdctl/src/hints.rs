@@ -36,6 +36,7 @@ pub const FAILURES: &Hints = &[
         "the lease has ended, or its id is not in hexadecimal; see 'etcdctl lease list', or run \
          'etcdctl lease grant SECONDS'",
     ),
+    ("bad member ID arg", MEMBER_ID),
     (
         "expecting ID in Hex",
         "give the id as 'etcdctl lease list' shows it; printf %x converts a decimal one, as in JSON",
@@ -64,7 +65,6 @@ pub const FAILURES: &Hints = &[
     ("etcdserver: no leader", DIAGNOSTIC),
     ("etcdserver: request timed out", DIAGNOSTIC),
     ("etcdserver: unhealthy cluster", DIAGNOSTIC),
-    ("bad member ID arg", MEMBER_ID),
     ("etcdserver: member not found", MEMBER_ID),
     ("bad leader transferee", "give the id of a voting member from 'etcdctl member list'"),
     ("member peer urls not provided", PEER_URLS),

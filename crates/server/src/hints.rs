@@ -3,6 +3,8 @@
 use crate::log::{self, Level, Line, Value};
 
 const URL: &str = "a URL is incomplete; give it with scheme, host and port, such as http://10.0.0.1:2379";
+const PROXY: &str =
+    "a proxy of etcd v2 has used the data directory; move its folder 'proxy' away, or correct --data-dir";
 
 /// Parts of errors, each with its hint. The first that matches applies.
 #[rustfmt::skip]
@@ -25,6 +27,9 @@ const HINTS: &[(&str, &str)] = &[
     ("incompatible with current running cluster", "the cluster has another version; set --emulated-version to the one that 'etcdctl endpoint status' shows"),
     ("failed to list data directory: Permission denied", "the data directory belongs to another user; run etcd as that user, or change the owner with chown -R"),
     ("failed to list data directory", "the data directory cannot be read; correct --data-dir"),
+    ("both member and proxy directories", PROXY),
+    ("v2 http proxy", PROXY),
+    ("unrecognized level", "set --log-level to debug, info, warn, error, panic or fatal"),
     ("must be provided for client url", "an https URL needs a certificate; add --cert-file and --key-file, which 'etcdutl init' can create"),
     ("KeyFile and CertFile", "TLS needs a certificate and its key; give both, for peers in --peer-cert-file and --peer-key-file"),
     ("private key does not match", "the key belongs to another certificate; give the two files that were created together"),
@@ -40,7 +45,12 @@ const HINTS: &[(&str, &str)] = &[
 
 /// Returns the hint for `error`, unless that has advice of its own, after a semicolon.
 pub fn find(error: &str) -> Option<&'static str> {
-    HINTS.iter().find(|(part, _)| error.contains(part) && !error.contains("; ")).map(|(_, hint)| *hint)
+    // Errors of the system come in Go's spelling and in Rust's.
+    let error = error.to_lowercase();
+    HINTS
+        .iter()
+        .find(|(part, _)| error.contains(&part.to_lowercase()) && !error.contains("; "))
+        .map(|(_, hint)| *hint)
 }
 
 /// Writes the `last` line of a failed start. Its hint comes first, because scripts read the last line.
@@ -49,7 +59,8 @@ pub fn write_with_hint(last: &Line) {
         Some((_, Value::Text(error))) => error.as_str(),
         _ => "",
     };
-    if let Some(hint) = find(&format!("{}: {error}", last.message)) {
+    // A semicolon in a message of etcd begins no advice.
+    if let Some(hint) = find(&format!("{}: {error}", last.message.replace(';', ","))) {
         log::write(&Line { level: Level::Error, message: hint.into(), fields: Vec::new(), ..last.clone() });
     }
     log::write(last);

@@ -25,10 +25,12 @@ fn dir_type(config: &Config) -> &'static str {
     }
     let has = |wanted: &str| names.iter().any(|name| name == wanted);
     match (has("member"), has("proxy")) {
-        (true, true) => log::fatal!("invalid datadir; both member and proxy directories exist"),
-        (false, true) => {
-            log::fatal!("v2 http proxy has already been deprecated in 3.6", "dir-type" = "proxy")
+        (true, true) => {
+            exit(&log::line!(Fatal, logger: "", "invalid datadir; both member and proxy directories exist"))
         }
+        (false, true) => exit(
+            &log::line!(Fatal, logger: "", "v2 http proxy has already been deprecated in 3.6", "dir-type" = "proxy"),
+        ),
         (true, false) => "member",
         (false, false) => "empty",
     }

@@ -384,7 +384,10 @@ impl Engine {
             false if !self.has_intact_peer() => {
                 "no intact voter responds, so start all members and run 'etcdctl diagnostic'".into()
             }
-            false if self.config.auto_repair => "it repairs itself as soon as the others are an intact quorum".into(),
+            false if self.config.auto_repair => format!(
+                "it repairs itself as soon as the others are an intact quorum of Balsa. Beside Go members, run '{}'",
+                replica::replace_command(&self.config.name)
+            ),
             false => format!("--auto-repair or '{}' restores it", replica::replace_command(&self.config.name)),
         }
     }

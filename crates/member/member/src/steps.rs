@@ -235,6 +235,9 @@ impl<'a> Member<'a> {
                 ("a comparison has found the database damaged".into(), Some(Finding::DamagedDatabase))
             }
             Ok(End::Failed(fatal)) => (fatal.to_string(), fatal.finding()),
+            Ok(end @ End::Inconsistent(_)) => {
+                (format!("{end}; keep its files, and run 'etcdctl diagnostic' at the others"), None)
+            }
             Ok(end) => (end.to_string(), None),
             Err(error) => (error.to_string(), error.finding()),
         }

@@ -43,11 +43,18 @@ pub async fn connect(client: &Client, endpoint: &str, id: u64) -> Option<Client>
 
 /// Gets an HTTP page of member `id`, or with the id 0 of any member. Each request has a connection of its own.
 pub async fn page(client: &Client, id: u64, path: &str) -> Result<http::Response<String>, String> {
-    let mut turn = None;
+    let (mut turn, mut failures) = (None, 0);
     for _ in 0..ATTEMPTS {
-        let response = client.http_get(path).await.map_err(|error| reason(&error))?;
-        if id == 0 || author(response.body()).is_none_or(|author| author == golang::hex(id)) {
-            return Ok(response);
+        match client.http_get(path).await {
+            Ok(page) if id == 0 || author(page.body()).is_none_or(|author| author == golang::hex(id)) => {
+                return Ok(page);
+            }
+            Ok(_) => {}
+            // A balancer can pass a connection to a member that is down.
+            Err(error) if id != 0 && !matches!(error, client::Error::Deadline) && failures + 1 < PROBES => {
+                failures += 1
+            }
+            Err(error) => return Err(reason(&error)),
         }
         if turn.is_none() {
             turn = Some(TURN.lock().await);

@@ -30,8 +30,8 @@ pub(super) fn find(report: &Report) -> Vec<Finding> {
             Ok(AlarmType::Corrupt) => (
                 "the data of members has differed, and the alarm may name an intact one",
                 "Remove no member yet. Start all members, and follow the findings about their data. \
-                 `etcdctl endpoint hashkv --cluster --explain` shows what differs. Once all have the same data, this command \
-                 says how to clear the alarm."
+                 `etcdctl endpoint hashkv --cluster --explain` shows what differs. Once all have the same data, \
+                 `etcdctl diagnostic` without --skip-hash says how to clear the alarm."
                     .to_owned(),
             ),
             Ok(AlarmType::Nospace) if space::has_room(report) => (
@@ -63,11 +63,14 @@ fn is_repair_confirmed(report: &Report) -> bool {
 /// Returns whether all members respond without known damage, and all voters have the same revision and hash.
 fn have_equal_data(report: &Report) -> bool {
     let mut states = BTreeSet::new();
+    let has_go_member = responding(report).any(|(_, responses)| responses.details.is_null());
     for member in &report.members {
         let Ok(responses) = &member.responses else { return false };
-        // A Balsa member also compares leases and users, which the hash leaves out.
-        if !responses.details.is_null() && responses.health().data.state != DataState::Intact {
-            return false;
+        // A Balsa member also compares leases and users, which the hash leaves out. It cannot do that with Go members.
+        match responses.health().data.state {
+            DataState::Intact => {}
+            DataState::Unknown if has_go_member => {}
+            _ => return false,
         }
         if !responses.status.is_learner {
             let Some(Ok(hash)) = &responses.hash else { return false };

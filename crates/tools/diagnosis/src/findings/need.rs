@@ -15,6 +15,8 @@ pub(super) enum Need {
     AllVoters,
     /// Another voter than this one has intact data.
     IntactCopy(u64),
+    /// The voters other than this one that run are a quorum.
+    QuorumWithout(u64),
     /// The voters other than this one are intact, and a quorum.
     IntactQuorumWithout(u64),
     /// Likewise, and they are Balsa members.
@@ -37,14 +39,12 @@ impl Need {
         let (available, needed) = quorum(report);
         let all =
             |holds: fn(&MemberResponses) -> bool| responding(report).all(|(_, responses)| holds(responses));
-        // The command itself checks a member that only its peers reach.
-        let intact_others = |id: u64, fits: fn(&MemberResponses) -> bool| {
-            let is_intact = |member: &&MemberReport| match &member.responses {
-                Ok(responses) => !is_damaged(responses) && !is_disputed(responses) && fits(responses),
-                Err(_) => report.is_connected(member),
-            };
-            voters().filter(|member| member.member.id != id).filter(is_intact).count()
+        let others = |id: u64| voters().filter(move |member| member.member.id != id);
+        let intact_others = |id: u64| {
+            let responses = others(id).filter_map(|member| member.responses.as_ref().ok());
+            responses.filter(|responses| !is_damaged(responses) && !is_disputed(responses))
         };
+        let is_unasked = |member: &&MemberReport| member.responses.is_err() && report.is_connected(member);
         match self {
             // A leader that has lost its quorum does not know that at once.
             Need::Quorum => {
@@ -56,15 +56,18 @@ impl Need {
             }
             Need::Outage => !report.serves_reads(),
             Need::AllVoters => report.list_error.is_none() && available == voters().count(),
-            Need::IntactCopy(id) => intact_others(id, |_| true) > 0,
-            Need::IntactQuorumWithout(id) => intact_others(id, |_| true) >= needed,
+            Need::IntactCopy(id) => intact_others(id).next().is_some(),
+            Need::QuorumWithout(id) => {
+                others(id).filter(|member| member.responses.is_ok() || is_unasked(member)).count() >= needed
+            }
+            // `member replace` itself checks a member that only its peers reach.
+            Need::IntactQuorumWithout(id) => {
+                intact_others(id).count() + others(id).filter(is_unasked).count() >= needed
+            }
             Need::BalsaQuorumWithout(id) => {
-                intact_others(id, |responses| !responses.details.is_null()) >= needed
+                intact_others(id).filter(|responses| !responses.details.is_null()).count() >= needed
             }
-            Need::NoIntactCopy => {
-                all(is_damaged)
-                    && !voters().any(|member| member.responses.is_err() && report.is_connected(member))
-            }
+            Need::NoIntactCopy => all(is_damaged) && !voters().any(|member| is_unasked(&member)),
             Need::NoDamage => all(|responses| !is_damaged(responses) && !is_disputed(responses)),
             Need::NoDispute => all(|responses| !is_disputed(responses)),
             Need::NoneStranded => !report.members.iter().any(|member| is_stranded(report, member)),
@@ -81,6 +84,7 @@ impl Need {
             Need::Outage => "The cluster serves reads, so change nothing, and run this command again.",
             Need::AllVoters
             | Need::IntactCopy(_)
+            | Need::QuorumWithout(_)
             | Need::IntactQuorumWithout(_)
             | Need::BalsaQuorumWithout(_) => {
                 "The next step needs the other members, so start or repair those first, and run this command again."

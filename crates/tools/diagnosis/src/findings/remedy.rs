@@ -86,7 +86,7 @@ impl Remedy {
             Remedy::Salvage(_) => vec![AllVoters, NoIntactCopy],
             Remedy::SalvageSurvivors(_) => vec![Outage, NoIntactCopy],
             Remedy::SettleDispute => vec![NoneStranded],
-            Remedy::RemoveStranded(_) => vec![Quorum],
+            Remedy::RemoveStranded(id) => vec![Quorum, QuorumWithout(id)],
             Remedy::Recover { .. } => vec![Outage],
             Remedy::DisarmAlarm | Remedy::EnableAuth | Remedy::UpdatePeerUrls(_) => vec![Quorum],
             // A snapshot of damaged data is refused, and the history may be needed to find what differs.
@@ -135,8 +135,8 @@ impl Remedy {
             ),
             Remedy::DisarmAlarm => "Run `etcdctl alarm disarm`.".to_owned(),
             Remedy::Compact(command) => format!("This does both for the history so far: `{command}`."),
-            Remedy::Defragment => "Run `etcdctl defrag` for one of these members after the other, and for the leader last. Members \
-                                   of Go etcd serve no requests meanwhile."
+            Remedy::Defragment => "Run `etcdctl defrag` with the --endpoints of one member after the other, and of the leader \
+                                   last. Members of Go etcd serve no requests meanwhile."
                 .to_owned(),
             Remedy::EnableAuth => "Give them credentials, run `etcdctl user add root` with that password (`user passwd root` if the \
                                    user exists), and then `etcdctl auth enable`."

@@ -65,10 +65,7 @@ pub(super) fn has_room(report: &Report) -> bool {
 }
 
 pub(super) fn advice_for_database(report: &Report) -> String {
-    // Go etcd does not say what fills it, but its sizes show free pages.
-    let is_mostly_free =
-        |responses: &MemberResponses| responses.status.db_size_in_use < responses.status.db_size / 2;
-    let filler = match responding(report).any(|(_, responses)| is_mostly_free(responses)) {
+    let filler = match responding(report).any(|(_, responses)| has_room_after_defragmentation(responses)) {
         true => Some(Filler::FreePages),
         false => usage(report).map(SpaceUse::filler),
     };
@@ -79,6 +76,16 @@ pub(super) fn advice_for_database(report: &Report) -> String {
         advice += &format!(" {}.", load::EARLY_COMPACTION_ADVICE);
     }
     advice
+}
+
+/// Go etcd does not say what fills it, but its sizes show free pages.
+#[allow(clippy::cast_precision_loss)] // sizes are far below 2^52
+fn has_room_after_defragmentation(responses: &MemberResponses) -> bool {
+    let used = responses.status.db_size_in_use as f64 / responses.status.db_size as f64;
+    match quota_share(responses) {
+        Some(share) => share >= QUOTA_SHARE_MAX && share * used < QUOTA_SHARE_MAX,
+        None => used < UNUSED_SHARE_MAX,
+    }
 }
 
 /// Reports that a leader has given up history within the last day.
@@ -97,7 +104,10 @@ pub(super) fn early_compactions(report: &Report) -> Vec<Finding> {
 
 pub(super) fn advice(report: &Report, filler: Option<Filler>, flag: &str) -> String {
     if filler == Some(Filler::FreePages) {
-        return format!("Most of the file is free pages. {}", offer(report, [Remedy::Defragment]));
+        return format!(
+            "Releasing the free pages of the file makes room. {}",
+            offer(report, [Remedy::Defragment])
+        );
     }
     let text = match filler {
         Some(filler) => format!("Of the used space, {}", filler.advice(flag)),
