@@ -70,7 +70,9 @@ impl Global {
     pub async fn resolve(flags: &mut Flags, logger: &'static str, is_watch: bool) -> Result<Global, Failure> {
         from_environment(flags, is_watch)?;
         if flags.is_on("debug") {
-            FLAGS.iter().for_each(|flag| eprintln!("{}={}", variable(flag), effective_value(flags, flag)));
+            FLAGS
+                .iter()
+                .for_each(|flag| eprintln!("{}={}", variable(flag.name), effective_value(flags, flag)));
         }
         let format = Format::from_flags(flags)?;
         for name in ["cert", "key", "cacert"] {
@@ -135,14 +137,15 @@ fn on_connection(flags: &Flags, logger: &'static str, tracker: &'static Tracker)
     })
 }
 
-fn variable(flag: &Flag) -> String {
-    format!("{PREFIX}{}", flag.name.to_uppercase().replace('-', "_"))
+/// Returns the environment variable of a flag.
+pub fn variable(name: &str) -> String {
+    format!("{PREFIX}{}", name.to_uppercase().replace('-', "_"))
 }
 
 /// Sets flags from the environment.
 pub fn from_environment(flags: &mut Flags, is_watch: bool) -> Result<(), Failure> {
     for flag in FLAGS {
-        let name = variable(flag);
+        let name = variable(flag.name);
         let Some(value) = std::env::var_os(&name).filter(|value| !value.is_empty()) else { continue };
         let value = value.into_string().map_err(|_| Failure::args(format!("{name} is not valid UTF-8")))?;
         if flags.changed(flag.name) {
@@ -161,7 +164,7 @@ pub fn from_environment(flags: &mut Flags, is_watch: bool) -> Result<(), Failure
     }
     let names = std::env::vars_os().map(|(name, _)| name.to_string_lossy().into_owned());
     for name in names.filter(|name| name.starts_with(PREFIX)) {
-        let known = FLAGS.iter().any(|flag| variable(flag) == name);
+        let known = FLAGS.iter().any(|flag| variable(flag.name) == name);
         let known = known || is_watch && WATCH_VARIABLES.contains(&name.as_str());
         // Scripts for etcd 3.5 select the only API that is left, and some of them parse stderr.
         let selects_v3 = name == "ETCDCTL_API" && std::env::var_os(&name).is_some_and(|value| value == "3");

@@ -187,6 +187,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
             "golang",
             "kubernetes",
             "revert",
+            "tls",
             "store",
             "mvcc",
             "backend",

@@ -1,7 +1,7 @@
 //! Reads one level of the tree of keys, for the page and for `etcdctl ls`.
 use bytes::Bytes;
 use client::range;
-use revert::{Scan, State};
+use revert::{KeyRange, Scan, State};
 
 use crate::key::{self, Key};
 
@@ -27,7 +27,12 @@ pub struct Level {
 impl Level {
     /// Starts to list what begins with `prefix`, up to the next slash.
     pub fn new(prefix: &[u8]) -> Level {
-        Level { scan: Scan::keys(range::prefix(prefix)), prefix_len: prefix.len() }
+        Level::within(prefix, range::prefix(prefix))
+    }
+
+    /// Like [`Level::new`], for a part of the keys with that prefix.
+    pub(crate) fn within(prefix: &[u8], part: KeyRange) -> Level {
+        Level { scan: Scan::keys(part), prefix_len: prefix.len() }
     }
 
     /// Returns the next children in order, or `None` at the end. The first page is only empty if the level is.

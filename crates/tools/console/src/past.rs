@@ -71,6 +71,11 @@ impl Past {
         }
     }
 
+    /// Returns what a visitor without the role root gets.
+    pub(crate) fn without_backup(&self) -> Past {
+        Past::new(self.registry.clone(), None, self.since.clone())
+    }
+
     pub(crate) fn has_backup(&self) -> bool {
         self.backup.is_some()
     }

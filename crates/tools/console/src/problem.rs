@@ -7,16 +7,31 @@ pub type Result<T> = std::result::Result<T, Problem>;
 
 #[derive(Clone, Debug, Serialize)]
 pub struct Problem {
-    /// Callers distinguish `FORBIDDEN`, `GONE` for a compacted revision and `GATEWAY_TIMEOUT`.
+    /// Callers distinguish `UNAUTHORIZED` for credentials that are refused, `FORBIDDEN`, `GONE` for a compacted revision
+    /// and `GATEWAY_TIMEOUT`.
     #[serde(skip)]
     pub status: StatusCode,
     pub problem: String,
     pub advice: &'static str,
+    /// Whether the page must ask for a name and a password.
+    #[serde(rename = "needsLogin", skip_serializing_if = "std::ops::Not::not")]
+    pub needs_login: bool,
 }
 
 impl Problem {
     pub fn new(status: StatusCode, problem: impl Into<String>, advice: &'static str) -> Problem {
-        Problem { status, problem: problem.into(), advice }
+        Problem { status, problem: problem.into(), advice, needs_login: false }
+    }
+
+    pub fn needs_login(problem: &str) -> Problem {
+        Problem {
+            needs_login: true,
+            ..Problem::new(StatusCode::UNAUTHORIZED, problem, "Log in to continue.")
+        }
+    }
+
+    pub fn needs_root() -> Problem {
+        Problem::new(StatusCode::FORBIDDEN, "Only the role root may do this.", "Use a user with that role.")
     }
 
     pub fn bad_request(cause: impl std::fmt::Display) -> Problem {
@@ -44,11 +59,21 @@ impl Problem {
         self.status == StatusCode::FORBIDDEN
     }
 
+    pub fn is_rejection(&self) -> bool {
+        self.status == StatusCode::UNAUTHORIZED
+    }
+
+    pub fn is_timeout(&self) -> bool {
+        self.status == StatusCode::GATEWAY_TIMEOUT
+    }
+
     fn known(error: &str) -> Option<Problem> {
         let (_, status, problem, advice) = KNOWN.iter().find(|(part, ..)| error.contains(part))?;
         Some(Problem::new(*status, *problem, advice))
     }
 }
+
+pub const AUTH_IS_OFF: &str = "Authentication is off in this cluster, so nobody can log in.";
 
 /// Parts of the errors of etcd, with their explanations.
 const KNOWN: &[(&str, StatusCode, &str, &str)] = &[
@@ -62,7 +87,7 @@ const KNOWN: &[(&str, StatusCode, &str, &str)] = &[
         "permission denied",
         StatusCode::FORBIDDEN,
         "This user has no permission for that.",
-        "Access shows which keys it may use. For more, restart the console with another `--user`.",
+        "Access shows which keys it may use. For more, ask for a role, or use another user.",
     ),
     (
         "user name is empty",
@@ -71,14 +96,20 @@ const KNOWN: &[(&str, StatusCode, &str, &str)] = &[
         "Restart the console with `--user`, or with `--cert` and `--key`.",
     ),
     (
+        "authentication is not enabled",
+        StatusCode::UNAUTHORIZED,
+        AUTH_IS_OFF,
+        "Create users, and run `etcdctl auth enable`.",
+    ),
+    (
         "authentication failed",
-        StatusCode::FORBIDDEN,
+        StatusCode::UNAUTHORIZED,
         "The cluster rejects the password.",
         "Restart the console with the current password.",
     ),
     (
         "invalid auth token",
-        StatusCode::FORBIDDEN,
+        StatusCode::UNAUTHORIZED,
         "The cluster rejects the token.",
         "Restart the console with a new `--auth-jwt-token`.",
     ),
@@ -133,6 +164,11 @@ impl From<revert::Error> for Problem {
         match error {
             revert::Error::Cluster(error) => error.into(),
             revert::Error::File(error) => error.into(),
+            revert::Error::Denied(key) => Problem::new(
+                StatusCode::FORBIDDEN,
+                format!("This user has no permission for the key {key}."),
+                "A change needs the permission to read and to write. Access shows which keys it may use.",
+            ),
             error => {
                 let mut text = error.to_string();
                 text.get_mut(..1).into_iter().for_each(str::make_ascii_uppercase);

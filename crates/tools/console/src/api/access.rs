@@ -1,5 +1,6 @@
 //! Users and roles with their permissions.
 use proto::authpb::Permission;
+use revert::{KeySet, Rights};
 use serde_json::{Value, json};
 
 use crate::key::Key;
@@ -23,6 +24,20 @@ pub async fn show(source: &Source) -> Result<Value> {
         "users": Value::from_iter(users),
         "roles": Value::from_iter(roles),
     }))
+}
+
+/// Returns the keys that the user may use, so that the page offers only what can work. They are in hex, which JavaScript
+/// can compare.
+pub async fn rights(source: &Source) -> Result<Value> {
+    let Rights { is_root, read, write } = match source {
+        Source::Cluster(cluster) => cluster.rights().await?,
+        Source::Snapshot(_) => Rights::all(),
+    };
+    let hex = |key: &[u8]| String::from_iter(key.iter().map(|byte| format!("{byte:02x}")));
+    let spans = |keys: &KeySet| {
+        Value::from_iter(keys.bounds().map(|(start, end)| json!([hex(start), end.map(|end| hex(end))])))
+    };
+    Ok(json!({"isRoot": is_root, "read": spans(&read), "write": spans(&write)}))
 }
 
 fn permission(permission: &Permission) -> Value {

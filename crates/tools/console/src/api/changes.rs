@@ -4,20 +4,23 @@ use std::time::{Duration, Instant};
 
 use futures_util::stream::{self, LocalBoxStream, StreamExt};
 use http::StatusCode;
-use proto::etcdserverpb::{RangeRequest, WatchCreateRequest, WatchResponse};
+use proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use proto::mvccpb::KeyValue;
+use revert::{KeyRange, State};
 use serde_json::{Value, json};
 
 use super::stream::Output;
 use crate::key::Key;
 use crate::problem::{Problem, Result};
-use crate::source::Source;
+use crate::source::{Cluster, Source};
 use crate::usage::{Tree, Usage};
 
 const EVENTS_INTERVAL: Duration = Duration::from_millis(500);
 /// Of more changes in an interval, only the latest are listed.
 const EVENTS_MAX: usize = 200;
 const ACTIVITY_INTERVAL: Duration = Duration::from_secs(2);
+/// Each range of a restricted user needs its own watch.
+const RANGES_MAX: usize = 32;
 
 pub async fn events(source: &Source, prefix: Key, output: &Output) -> Result<()> {
     let mut watch = Watch::start(source, prefix).await?;
@@ -44,31 +47,36 @@ pub async fn activity(source: &Source, prefix: Key, output: &Output) -> Result<(
 }
 
 struct Watch<'a> {
-    client: &'a client::Client,
-    /// A linearizable read that the user is permitted.
-    probe: RangeRequest,
+    cluster: &'a Cluster,
+    /// The parts of the prefix that the user may read.
+    ranges: Vec<KeyRange>,
     /// A stream, because waiting for its next item can be canceled without losing progress.
     responses: LocalBoxStream<'static, std::result::Result<WatchResponse, client::Error>>,
 }
 
 impl<'a> Watch<'a> {
     async fn start(source: &'a Source, prefix: Key) -> Result<Watch<'a>> {
-        let (key, range_end) = client::range::prefix(&prefix.0);
-        let start_revision = source.revision(&key).await?.saturating_add(1);
-        let probe = RangeRequest { count_only: true, ..client::range::key(key.clone()) };
-        let request = WatchCreateRequest {
-            key,
-            range_end,
-            start_revision,
-            progress_notify: true,
-            ..WatchCreateRequest::default()
+        let (cluster, ranges) = (source.cluster()?, source.readable(&prefix.0).await?);
+        if ranges.len() > RANGES_MAX {
+            let problem = "This user has too many separate permissions here to watch them all.";
+            return Err(Problem::new(StatusCode::CONFLICT, problem, "Choose a folder."));
+        }
+        let start_revision = source.revision(&ranges[0].0).await?.saturating_add(1);
+        let watch = |(key, range_end): KeyRange| {
+            let request = WatchCreateRequest {
+                key,
+                range_end,
+                start_revision,
+                progress_notify: true,
+                ..WatchCreateRequest::default()
+            };
+            let responses = stream::unfold(cluster.client.watch(request), |mut watcher| async {
+                Some((watcher.next().await.transpose()?, watcher))
+            });
+            responses.boxed_local()
         };
-        let client = &source.cluster()?.client;
-        let watcher = client.watch(request);
-        let responses = stream::unfold(watcher, |mut watcher| async {
-            Some((watcher.next().await.transpose()?, watcher))
-        });
-        Ok(Watch { client, probe, responses: responses.boxed_local() })
+        let responses = stream::select_all(ranges.iter().cloned().map(watch)).boxed_local();
+        Ok(Watch { cluster, ranges, responses })
     }
 
     /// Passes the changes of one interval to `each`. Deletions have version 0.
@@ -93,8 +101,18 @@ impl<'a> Watch<'a> {
             is_idle = false;
             response.events.into_iter().filter_map(|event| event.kv).for_each(&mut each);
         }
+        // Go etcd checks the permission only when a watch begins.
+        if self.cluster.is_visitor {
+            for range in &self.ranges {
+                match self.cluster.check_readable(range.clone()).await {
+                    Err(problem) if !(is_idle && problem.is_timeout()) => return Err(problem),
+                    _ => {}
+                }
+            }
+        }
         // A watch reconnects silently, but a member that is down or has no leader must not look idle.
-        while is_idle && let Err(error) = self.client.range(self.probe.clone()).await {
+        let present = State::of_cluster(&self.cluster.client);
+        while is_idle && let Err(error) = present.latest_revision(&self.ranges[0].0).await {
             output.send(json!(Problem::from(error))).await;
             tokio::time::sleep(interval).await;
         }

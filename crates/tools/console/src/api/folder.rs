@@ -77,7 +77,7 @@ pub async fn delete(source: &Source, confirmation: Confirmation) -> Result<Value
             Ok(json!({"revision": response.header.unwrap_or_default().revision}))
         }
         Ok(_) => Err(changed()),
-        Err(problem) if problem.status == StatusCode::GATEWAY_TIMEOUT => Err(Problem {
+        Err(problem) if problem.is_timeout() => Err(Problem {
             advice: "The deletion may still take effect. Look at the folder before you try again.",
             ..problem
         }),

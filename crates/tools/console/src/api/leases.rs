@@ -31,6 +31,11 @@ pub fn id_text(id: i64) -> String {
     if id < 0 { format!("-{:015x}", id.unsigned_abs()) } else { format!("{id:016x}") }
 }
 
+pub fn parse_id(text: &str) -> Result<i64> {
+    golang::parse_int(text.trim(), 16)
+        .map_err(|_| Problem::bad_request("the id of a lease is a hexadecimal number"))
+}
+
 pub async fn list(source: &Source, request: ListRequest) -> Result<Value> {
     let mut ids = source.lease_ids().await?;
     ids.sort_unstable();
@@ -42,8 +47,7 @@ pub async fn list(source: &Source, request: ListRequest) -> Result<Value> {
 }
 
 pub async fn show(source: &Source, request: Request) -> Result<Value> {
-    let id = golang::parse_int(request.id.trim(), 16)
-        .map_err(|_| Problem::bad_request("the id of a lease is a hexadecimal number"))?;
+    let id = parse_id(&request.id)?;
     Ok(json!({"lease": describe(source, id, request.offset, KEYS_MAX).await?, "pageSize": KEYS_MAX}))
 }
 

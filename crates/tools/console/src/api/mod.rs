@@ -1,5 +1,6 @@
 //! The calls of the page. `web/src/api.ts` has the types of their requests and responses.
 mod access;
+mod admin;
 mod changes;
 mod earlier;
 mod export;
@@ -9,10 +10,12 @@ mod keys;
 mod leases;
 mod load;
 mod overview;
+mod plans;
 mod restore;
 mod search;
 mod space;
 mod stream;
+mod transfer;
 mod value;
 mod write;
 
@@ -22,22 +25,27 @@ use http::StatusCode;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 
 use self::load::Load;
-use self::restore::Plans;
+use self::plans::Plans;
 use self::stream::{Below, Streams};
+use crate::key::Key;
 use crate::monitor::Monitor;
 use crate::past::Past;
 use crate::problem::{Problem, Result};
 use crate::source::Source;
 
+/// All that the console keeps for one session.
 pub struct Api {
     source: Rc<Source>,
     monitor: Rc<Monitor>,
     streams: Streams,
     load: Load,
-    past: Past,
+    past: Rc<Past>,
     plans: Plans,
+    /// Ends the monitor when it is dropped.
+    tasks: JoinSet<()>,
 }
 
 pub enum Reply {
@@ -46,18 +54,19 @@ pub enum Reply {
 }
 
 impl Api {
-    /// Must be called within a `LocalSet`.
-    pub fn start(source: Source, past: Past) -> Api {
-        let api = Api {
+    /// Must be called within a `LocalSet`. `sibling` is of another session of the same user.
+    pub fn start(source: Source, past: Rc<Past>, sibling: Option<&Api>) -> Api {
+        let mut api = Api {
             source: Rc::new(source),
             monitor: Rc::default(),
             streams: Streams::new(),
             load: Load::default(),
             past,
-            plans: Plans::default(),
+            plans: Plans::new(sibling.map(|other| &other.plans)),
+            tasks: JoinSet::new(),
         };
         let (source, monitor) = (Rc::clone(&api.source), Rc::clone(&api.monitor));
-        tokio::task::spawn_local(async move {
+        api.tasks.spawn_local(async move {
             if let Source::Cluster(cluster) = &*source {
                 monitor.run(cluster).await;
             }
@@ -66,21 +75,30 @@ impl Api {
     }
 
     pub async fn call(&self, name: &str, body: &[u8]) -> Result<Reply> {
-        let Api { source, monitor, streams, load, past, plans } = self;
+        let Api { source, monitor, streams, load, past, plans, .. } = self;
+        let past = match &**source {
+            Source::Cluster(cluster) if past.has_backup() && !cluster.is_trusted().await? => {
+                &past.without_backup()
+            }
+            _ => &**past,
+        };
         Ok(Reply::Single(match name {
             "session" => session(source, past),
             "overview" => overview::show(source, monitor).await?,
-            "compare" => overview::compare(source.cluster()?).await,
-            "load" => load.show(source.cluster()?).await?,
-            "quotas" => load.quotas(source.cluster()?).await,
+            "compare" => overview::compare(source.trusted().await?).await,
+            "load" => load.show(source.trusted().await?).await?,
+            "quotas" => load.quotas(source.trusted().await?).await,
             "keys" => keys::list(source, past, parse(body)?).await?,
             "value" => value::show(source, past, parse(body)?).await?,
+            "revision" => value::revision(source, parse(body)?).await?,
             "history" => history::list(source, parse(body)?).await?,
             "moment" => earlier::moment(past, parse(body)?).await?,
             "groups" => earlier::groups(source, past, parse(body)?).await?,
             "versions" => earlier::versions(source, past, parse(body)?).await?,
-            "preview" => plans.preview(source, past, parse(body)?).await?,
-            "restore" => return streams.start(source, plans.take(parse(body)?)?, restore::apply),
+            "preview" => restore::preview(source, past, plans, parse(body)?).await?,
+            "upload" => transfer::upload(source, past, plans, parse(body)?).await?,
+            "transfer" => transfer::copy_or_rename(source, past, plans, parse(body)?).await?,
+            "apply" => return streams.start(source, plans.take(parse(body)?)?, plans::apply),
             "write" => write::write(source, parse(body)?).await?,
             "countFolder" => folder::count(source, past, parse(body)?).await?,
             "deleteFolder" => folder::delete(source, parse(body)?).await?,
@@ -91,6 +109,9 @@ impl Api {
             "leases" => leases::list(source, parse(body)?).await?,
             "lease" => leases::show(source, parse(body)?).await?,
             "access" => access::show(source).await?,
+            "rights" => access::rights(source).await?,
+            "describeStep" => admin::describe(source, parse(body)?).await?,
+            "executeStep" => admin::execute(source, parse(body)?).await?,
             "changes" => return streams.start(source, parse::<Below>(body)?.prefix, changes::events),
             "activity" => return streams.start(source, parse::<Below>(body)?.prefix, changes::activity),
             "search" => {
@@ -118,7 +139,14 @@ fn session(source: &Source, past: &Past) -> Value {
     match source {
         Source::Cluster(cluster) => {
             let mode = if cluster.allows_writes { "writable" } else { "read-only" };
-            json!({"mode": mode, "source": cluster.client.endpoints().join(", "), "user": cluster.user, "hasBackup": past.has_backup()})
+            json!({
+                "mode": mode,
+                "source": cluster.client.endpoints().join(", "),
+                "user": cluster.user.as_ref().map(|name| Key::copy(name.as_bytes())),
+                "hasBackup": past.has_backup(),
+                "allowsAdmin": cluster.allows_admin,
+                "isShared": cluster.is_visitor,
+            })
         }
         Source::Snapshot(snapshot) => {
             json!({"mode": "snapshot", "source": snapshot.file.path.to_string_lossy(), "user": null, "hasBackup": false})

@@ -13,7 +13,10 @@ use crate::source::{Cluster, Source};
 const BACKUP_LAG: &str = "balsa_backup_lag_seconds";
 
 pub async fn show(source: &Source, monitor: &Monitor) -> Result<Value> {
-    let Source::Snapshot(snapshot) = source else { return Ok(monitor.read(cluster).await.into()) };
+    let Source::Snapshot(snapshot) = source else {
+        source.trusted().await?;
+        return Ok(monitor.read(cluster).await.into());
+    };
     let mut members = snapshot.members()?;
     members.sort_by(|left, right| left.name.cmp(&right.name));
     let members = members.iter().map(|member| {

@@ -12,7 +12,7 @@ use super::stream::Output;
 use crate::key::Key;
 use crate::past::Moment;
 use crate::problem::Result;
-use crate::source::{Readable, Source, blocking};
+use crate::source::{Cluster, Readable, Source, blocking};
 
 const MATCHES_MAX: usize = 500;
 /// Longer values are only searched as they are stored.
@@ -47,7 +47,11 @@ pub async fn find(
     output: &Output,
 ) -> Result<()> {
     let finder = Finder::new(&text.0.to_ascii_lowercase()).into_owned();
-    let mut keys = Readable::open(source, &state, in_values).await?;
+    // A backup has no permissions, so the cluster decides even for a user whose name is unknown.
+    if let Source::Cluster(cluster @ Cluster { user: None, .. }) = source {
+        cluster.check_readable(client::range::prefix(b"")).await?;
+    }
+    let mut keys = Readable::open(source, &state, b"", in_values).await?;
     let mut progress =
         Progress { total: keys.total, is_restricted: keys.is_restricted, ..Progress::default() };
     let (mut found, mut reported) = (0, Instant::now());

@@ -6,14 +6,13 @@ use std::time::{Duration, Instant};
 
 use proto::etcdserverpb::{RangeRequest, StatusRequest};
 use proto::mvccpb::KeyValue;
-use revert::Scan;
 use serde_json::json;
 
 use super::stream::Output;
 use crate::account;
 use crate::key::Key;
 use crate::problem::{Problem, Result};
-use crate::source::{Source, blocking};
+use crate::source::{Readable, Source, blocking};
 use crate::usage::{Tree, Usage};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
@@ -39,21 +38,21 @@ pub async fn measure(source: &Source, prefix: Key, output: &Output) -> Result<()
 /// Reads the current values and estimates their history, because `obstacle` prevents a snapshot.
 async fn estimate(source: &Source, prefix: Key, mut obstacle: Problem, output: &Output) -> Result<()> {
     if obstacle.is_denied() {
-        let advice = "Restart the console with such a `--user`, or open a backup with `--snapshot`.";
+        let advice = "Use a user with that role, or open a backup with `--snapshot`.";
         obstacle = Problem::new(obstacle.status, "Only the role root may read the whole database.", advice);
     }
-    let mut oldest = source.state().oldest_revision(&prefix.0).await?;
-    let (mut scan, mut tree, mut reported) =
-        (Scan::values(client::range::prefix(&prefix.0)), Tree::new(prefix.clone()), Instant::now());
+    let mut keys = Readable::open(source, &source.state(), &prefix.0, true).await?;
+    let mut oldest = source.state().oldest_revision(&keys.start).await?;
+    let (mut tree, mut reported) = (Tree::new(prefix), Instant::now());
     let status = source.cluster()?.client.status(StatusRequest {}).await.ok();
     let file =
         status.map(|status| json!({"size": status.db_size, "free": status.db_size - status.db_size_in_use}));
-    let message = |tree: &Tree, total: Option<i64>, is_done: bool| json!({"tree": tree.summary(), "file": file, "obstacle": obstacle, "total": total, "isDone": is_done});
-    while let Some(page) = scan.next(&source.state()).await? {
+    let message = |tree: &Tree, total: i64, is_done: bool| json!({"tree": tree.summary(), "file": file, "obstacle": obstacle, "total": total, "isDone": is_done});
+    while let Some(page) = keys.next(&source.state()).await? {
         let old = loop {
             match old_keys(source, &page, oldest).await {
                 Err(problem) if problem.is_compacted() => {
-                    oldest = source.state().oldest_revision(&prefix.0).await?
+                    oldest = source.state().oldest_revision(&keys.start).await?
                 }
                 result => break result?,
             }
@@ -64,11 +63,11 @@ async fn estimate(source: &Source, prefix: Key, mut obstacle: Problem, output: &
             tree.add(&kv.key, Usage::of_key(bytes, stored_bytes, kv.version.unsigned_abs()));
         }
         if reported.elapsed() > PROGRESS_INTERVAL {
-            output.send(message(&tree, scan.total, false)).await;
+            output.send(message(&tree, keys.total, false)).await;
             reported = Instant::now();
         }
     }
-    output.send(message(&tree, scan.total, true)).await;
+    output.send(message(&tree, keys.total, true)).await;
     Ok(())
 }
 
@@ -76,7 +75,7 @@ async fn estimate(source: &Source, prefix: Key, mut obstacle: Problem, output: &
 async fn old_keys(source: &Source, page: &[KeyValue], oldest: i64) -> Result<Vec<KeyValue>> {
     let mut changed = page.iter().filter(|kv| (kv.create_revision..kv.mod_revision).contains(&oldest));
     let Some(first) = changed.next() else { return Ok(Vec::new()) };
-    let range_end = mvcc::key_after(&changed.next_back().unwrap_or(first).key);
+    let range_end = changed.next_back().map(|last| mvcc::key_after(&last.key)).unwrap_or_default();
     let request = RangeRequest {
         range_end,
         revision: oldest,

@@ -3,6 +3,7 @@ use std::fmt::{self, Display, Write};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use kubernetes::{Decoded, secrets};
+use proto::etcdserverpb::RangeRequest;
 use proto::mvccpb::KeyValue;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -47,6 +48,12 @@ pub async fn show(source: &Source, past: &Past, request: Request) -> Result<Valu
         "isSecret": is_secret,
         "content": (request.reveal || !is_secret).then(|| forms(&kv.value, &decoded)),
     }))
+}
+
+/// Returns the revision in which a key was last written, or 0. The page asks this to follow an open key.
+pub async fn revision(source: &Source, Request { key, .. }: Request) -> Result<Value> {
+    let response = source.range(RangeRequest { keys_only: true, ..client::range::key(key.0) }).await?;
+    Ok(json!(response.kvs.first().map_or(0, |kv| kv.mod_revision)))
 }
 
 /// Returns whether a value may be a Secret in plain text.

@@ -63,9 +63,9 @@ pub async fn write(source: &Source, Request { key: Key(key), revision, change }:
         Ok(_) => Err(Problem::new(
             StatusCode::CONFLICT,
             "The key has changed meanwhile. Nothing was written.",
-            "Cancel to see its current value. To keep an edit, go back and copy it first.",
+            "Cancel to see its current value.",
         )),
-        Err(problem) if problem.status == StatusCode::GATEWAY_TIMEOUT => Err(Problem {
+        Err(problem) if problem.is_timeout() => Err(Problem {
             advice: "The change may still take effect. Look at the key before you try again.",
             ..problem
         }),

@@ -9,15 +9,17 @@ use proto::etcdserverpb::{
     AuthRoleGetRequest, AuthRoleListRequest, AuthStatusRequest, AuthUserGetRequest, AuthUserListRequest,
     LeaseLeasesRequest, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, WatchCreateRequest,
 };
+use revert::{KeyRange, Rights, State};
 
 use super::Access;
 use crate::problem::{Problem, Result};
 
 /// A cluster, and what the console may do with it.
+#[derive(Clone)]
 pub struct Cluster {
     /// Client with the timeout of a single call.
     pub client: Client,
-    /// Name of the user who has logged in with a password.
+    /// Name of the user of the client, if a password, a token or a certificate names one.
     pub user: Option<String>,
     /// Timeout of the calls that sample the members.
     pub sample_timeout: Duration,
@@ -25,11 +27,40 @@ pub struct Cluster {
     pub metrics_urls: Vec<String>,
     /// Whether keys may be put and deleted.
     pub allows_writes: bool,
+    /// Whether users and roles may be changed, and leases revoked.
+    pub allows_admin: bool,
+    /// Whether the user is a visitor of a shared console, who gets nothing that the cluster has not permitted.
+    pub is_visitor: bool,
     /// The flags with which a printed command reaches the cluster, quoted for a shell.
     pub flags: Vec<String>,
 }
 
 impl Cluster {
+    /// Returns all rights if the user is unknown, because the cluster decides anyway.
+    pub(crate) async fn rights(&self) -> Result<Rights> {
+        match &self.user {
+            Some(user) => Ok(Rights::of(&self.client, user).await?),
+            None => Ok(Rights::all()),
+        }
+    }
+
+    /// Returns whether the user may see what the console reads by itself, such as the backup and metrics.
+    pub(crate) async fn is_trusted(&self) -> Result<bool> {
+        if !self.is_visitor {
+            return Ok(true);
+        }
+        let request = AuthUserGetRequest { name: self.user.clone().unwrap_or_default() };
+        Ok(self.client.user_get(request).await?.roles.iter().any(|role| role == "root"))
+    }
+
+    /// Fails unless the user may read a whole range. Members check that before the revision, so no key is read.
+    pub(crate) async fn check_readable(&self, range: KeyRange) -> Result<()> {
+        match State::of_member(&self.client).at(i64::MAX).count(range).await {
+            Err(error) if !error.is_future_revision() => Err(error.into()),
+            _ => Ok(()),
+        }
+    }
+
     pub(super) async fn deletions(&self, key: &Bytes, current: i64) -> Result<Vec<i64>> {
         let (key, filters, mut revisions) = (key.clone(), vec![FilterType::Noput.into()], Vec::new());
         let request = WatchCreateRequest { key, start_revision: 1, filters, ..WatchCreateRequest::default() };

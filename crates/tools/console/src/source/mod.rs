@@ -10,7 +10,7 @@ use http::StatusCode;
 use proto::authpb::Permission;
 use proto::etcdserverpb::{LeaseTimeToLiveResponse, RangeRequest, RangeResponse};
 use proto::mvccpb::KeyValue;
-use revert::State;
+use revert::{KeyRange, State};
 
 pub use self::cluster::Cluster;
 pub(crate) use self::readable::Readable;
@@ -57,6 +57,26 @@ impl Source {
                 "Restart it with `--allow-writes`.",
             )
         })
+    }
+
+    /// Returns the cluster if the user may see what the console reads by itself.
+    pub(crate) async fn trusted(&self) -> Result<&Cluster> {
+        let cluster = self.cluster()?;
+        if cluster.is_trusted().await? { Ok(cluster) } else { Err(Problem::needs_root()) }
+    }
+
+    /// Returns the parts of a prefix that the user may read, in order. Fails if there is none.
+    pub(crate) async fn readable(&self, prefix: &[u8]) -> Result<Vec<KeyRange>> {
+        let whole = range::prefix(prefix);
+        let Source::Cluster(cluster @ Cluster { user: Some(_), .. }) = self else { return Ok(vec![whole]) };
+        match cluster.check_readable(whole.clone()).await {
+            Ok(()) => Ok(vec![whole]),
+            Err(problem) if problem.is_denied() => {
+                let parts = cluster.rights().await.map(|rights| rights.read.within(whole));
+                parts.ok().filter(|parts| !parts.is_empty()).ok_or(problem)
+            }
+            Err(problem) => Err(problem),
+        }
     }
 
     /// Reads from one member, so that keys can be browsed while the cluster has no quorum.

@@ -1,9 +1,8 @@
-//! Reads all keys that the user may read, in order.
+//! Reads all keys with a prefix that the user may read, in order.
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 use client::range;
-use proto::authpb::permission::Type;
 use proto::mvccpb::KeyValue;
 use revert::{Scan, State};
 
@@ -12,31 +11,27 @@ use crate::problem::Result;
 
 pub struct Readable {
     parts: VecDeque<Scan>,
+    /// A key that the user may read. It need not exist.
+    pub start: Bytes,
     pub total: i64,
-    /// Whether the user may not read all keys.
+    /// Whether the user may not read all keys with the prefix.
     pub is_restricted: bool,
 }
 
 impl Readable {
-    pub async fn open(source: &Source, state: &State, with_values: bool) -> Result<Readable> {
+    pub async fn open(source: &Source, state: &State, prefix: &[u8], with_values: bool) -> Result<Readable> {
         let scan = if with_values { Scan::values } else { Scan::keys };
-        match source.count(b"").await {
-            Err(problem) if problem.is_denied() && source.cluster()?.user.is_some() => {}
-            now => {
-                now?;
-                return Ok(Readable {
-                    parts: [scan(range::prefix(b""))].into(),
-                    total: state.count(range::prefix(b"")).await?,
-                    is_restricted: false,
-                });
-            }
+        let ranges = source.readable(prefix).await?;
+        let mut total = 0;
+        for range in &ranges {
+            total += state.count(range.clone()).await?;
         }
-        let mut all = Readable { parts: VecDeque::new(), total: 0, is_restricted: true };
-        for range in permitted_ranges(source).await? {
-            all.total += state.count(range.clone()).await?;
-            all.parts.push_back(scan(range));
-        }
-        Ok(all)
+        Ok(Readable {
+            start: ranges[0].0.clone(),
+            total,
+            is_restricted: ranges != [range::prefix(prefix)],
+            parts: ranges.into_iter().map(scan).collect(),
+        })
     }
 
     /// Returns the next page, which may be empty, or `None` at the end.
@@ -48,27 +43,4 @@ impl Readable {
         }
         Ok(Some(page))
     }
-}
-
-/// Returns the ranges that the user may read, in order and without overlaps.
-async fn permitted_ranges(source: &Source) -> Result<Vec<(Bytes, Bytes)>> {
-    let mut permissions = Vec::from_iter(source.access().await?.roles.into_iter().flat_map(|role| role.1));
-    permissions.retain(|permission| permission.perm_type() != Type::Write);
-    permissions.sort_by(|left, right| left.key.cmp(&right.key));
-    let mut ranges: Vec<(Bytes, Bytes)> = Vec::new();
-    for permission in permissions {
-        let (key, end) = (range::from_key(&permission.key).0, Bytes::copy_from_slice(&permission.range_end));
-        match ranges.last_mut() {
-            Some((_, last_end)) if last_end[..] == [0] => break,
-            Some((_, last_end)) if key < *last_end => {
-                if end[..] == [0] || end > *last_end {
-                    *last_end = end;
-                }
-            }
-            // A single key has an empty end, and is part of any range that starts with it.
-            Some(last) if last.0 == key => last.1 = end,
-            _ => ranges.push((key, end)),
-        }
-    }
-    Ok(ranges)
 }

@@ -1,4 +1,4 @@
-//! Decides which requests are served.
+//! Decides which requests the console of one person serves.
 //!
 //! Calls need the token. The page keeps it in the storage of its origin, and removes it from the address. So that reloads
 //! and bookmarks work, the embedded files are also served for a cookie. That cookie has a secret of its own and permits
@@ -70,7 +70,7 @@ impl Guard {
     }
 }
 
-fn headers(request: &Parts, name: HeaderName) -> impl Iterator<Item = &[u8]> {
+pub fn headers(request: &Parts, name: HeaderName) -> impl Iterator<Item = &[u8]> {
     request.headers.get_all(name).into_iter().map(http::HeaderValue::as_bytes)
 }
 
@@ -82,7 +82,7 @@ fn has_value(list: &[u8], separator: u8, secret: &str) -> bool {
 }
 
 /// Returns `Host`, unless it is a name that another site could point to this machine. A tunnel may change the port.
-fn loopback_host(request: &Parts) -> Option<Authority> {
+pub fn loopback_host(request: &Parts) -> Option<Authority> {
     let [host] = headers(request, HOST).collect::<Vec<_>>()[..] else { return None };
     let host = Authority::try_from(host).ok().filter(|host| !host.as_str().contains('@'))?;
     let name = host.host().trim_matches(['[', ']']);

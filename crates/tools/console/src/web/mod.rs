@@ -1,36 +1,47 @@
 //! The HTTP server.
 mod guard;
 mod response;
+mod shared;
 
+use std::collections::HashMap;
 use std::convert::Infallible;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use http::request::Parts;
 use http::{Method, Request, StatusCode};
-use http_body_util::{BodyExt, Limited};
+use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinSet, LocalSet};
 
 use self::guard::{Guard, Permit};
 use self::response::Response;
+use self::shared::Shared;
+pub use self::shared::Sharing;
 use crate::api::Api;
+use crate::login;
 use crate::past::Past;
 use crate::problem::{Problem, Result};
-use crate::source::Source;
+use crate::source::{Cluster, Source};
 
 /// Further connections are closed at once.
-const CONNECTIONS_MAX: usize = 128;
+const CONNECTIONS_MAX: usize = 512;
+/// Likewise for one machine, unless that is the proxy.
+const CONNECTIONS_PER_MACHINE_MAX: usize = 128;
 const BODY_BYTES_MAX: usize = 16 << 20;
 /// Time to send the head of a request, and again for its body.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const PAUSE_AFTER_ACCEPT_ERROR: Duration = Duration::from_millis(100);
+/// Interval at which the sessions that have ended are dropped.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A console that listens, but does not respond yet.
 pub struct Server {
@@ -59,36 +70,92 @@ impl Server {
         format!("http://{}/?ticket={}", self.address, self.guard.ticket)
     }
 
-    /// Serves requests until the future is dropped.
+    /// Returns the address at which it listens.
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Serves whoever has the token, until the future is dropped.
     pub async fn run(self, source: Source, past: Past) -> Infallible {
-        let accept = async {
-            let site = Rc::new(Site { guard: self.guard, api: Api::start(source, past) });
-            let mut connections = JoinSet::new();
+        let serve = async {
+            let site = Personal { guard: self.guard, api: Api::start(source, Rc::new(past), None) };
+            accept(&self.listener, Site::Personal(Rc::new(site))).await
+        };
+        LocalSet::new().run_until(serve).await
+    }
+
+    /// Serves whoever logs in as a user of the cluster, until the future is dropped.
+    pub async fn run_shared(self, cluster: Cluster, past: Past, sharing: Sharing) -> Infallible {
+        let site = Rc::new(Shared::new(cluster, past, sharing));
+        let serve = async {
+            let accept = accept(&self.listener, Site::Shared(Rc::clone(&site)));
+            let mut accept = std::pin::pin!(accept);
             loop {
-                let Ok((socket, _)) = self.listener.accept().await else {
-                    tokio::time::sleep(PAUSE_AFTER_ACCEPT_ERROR).await;
-                    continue;
-                };
-                while connections.try_join_next().is_some() {}
-                if connections.len() < CONNECTIONS_MAX {
-                    connections.spawn_local(Rc::clone(&site).serve(socket));
+                match tokio::time::timeout(SWEEP_INTERVAL, &mut accept).await {
+                    Ok(never) => return never,
+                    Err(_) => site.sessions.forget_ended(),
                 }
             }
         };
-        LocalSet::new().run_until(accept).await
+        LocalSet::new().run_until(serve).await
     }
 }
 
-struct Site {
-    guard: Guard,
-    api: Api,
+async fn accept(listener: &TcpListener, site: Site) -> Infallible {
+    let is_behind_proxy = site.sharing().is_some_and(|sharing| sharing.is_behind_proxy);
+    let mut connections = JoinSet::new();
+    let mut counts = HashMap::<IpAddr, Rc<()>>::new();
+    loop {
+        let Ok((socket, peer)) = listener.accept().await else {
+            tokio::time::sleep(PAUSE_AFTER_ACCEPT_ERROR).await;
+            continue;
+        };
+        while connections.try_join_next().is_some() {}
+        // Each connection holds a clone of the entry of its machine.
+        counts.retain(|_, count| Rc::strong_count(count) > 1);
+        let count = counts.entry(login::network(peer.ip())).or_default();
+        let has_room = is_behind_proxy || Rc::strong_count(count) <= CONNECTIONS_PER_MACHINE_MAX;
+        if has_room && connections.len() < CONNECTIONS_MAX {
+            let (site, count) = (site.clone(), Rc::clone(count));
+            connections.spawn_local(async move {
+                site.open(socket, peer.ip()).await;
+                drop(count);
+            });
+        }
+    }
+}
+
+#[derive(Clone)]
+enum Site {
+    Personal(Rc<Personal>),
+    Shared(Rc<Shared>),
 }
 
 impl Site {
-    async fn serve(self: Rc<Site>, socket: TcpStream) {
+    fn sharing(&self) -> Option<&Sharing> {
+        match self {
+            Site::Personal(_) => None,
+            Site::Shared(site) => Some(&site.sharing),
+        }
+    }
+
+    async fn open(&self, socket: TcpStream, peer: IpAddr) {
+        let Some(tls) = self.sharing().and_then(|sharing| sharing.tls.as_ref()) else {
+            return self.serve(socket, peer).await;
+        };
+        // The browser explains a failed handshake.
+        if let Ok((stream, _)) = tls.accept(socket, None).await {
+            self.serve(stream, peer).await;
+        }
+    }
+
+    async fn serve(&self, stream: impl AsyncRead + AsyncWrite + Unpin, peer: IpAddr) {
         let service = service_fn(|request: Request<Incoming>| async {
             let (head, body) = request.into_parts();
-            let result = self.respond(&head, body).await;
+            let result = match self {
+                Site::Personal(site) => site.respond(&head, body).await,
+                Site::Shared(site) => site.respond(peer, &head, body).await,
+            };
             Ok::<_, Infallible>(
                 result.unwrap_or_else(|problem| response::problem(&problem, head.method == Method::POST)),
             )
@@ -96,26 +163,48 @@ impl Site {
         let mut builder = http1::Builder::new();
         builder.timer(TokioTimer::new()).header_read_timeout(REQUEST_TIMEOUT);
         // Browsers abort connections whenever the user leaves a view.
-        let _ = builder.serve_connection(TokioIo::new(socket), service).await;
+        let _ = builder.serve_connection(TokioIo::new(stream), service).await;
     }
+}
 
+/// The console of one person.
+struct Personal {
+    guard: Guard,
+    api: Api,
+}
+
+impl Personal {
     async fn respond(&self, head: &Parts, body: Incoming) -> Result<Response> {
         match (self.guard.check(head)?, &head.method) {
             (Permit::Login, _) => response::redirect(format!("/?token={}", self.guard.token)),
             (Permit::File(path), &Method::GET | &Method::HEAD) => {
-                response::file(path, self.guard.cookie(head))
+                response::with_cookie(response::file(path)?, self.guard.cookie(head))
             }
             (Permit::Call(name), &Method::POST) => {
-                let body =
-                    tokio::time::timeout(REQUEST_TIMEOUT, Limited::new(body, BODY_BYTES_MAX).collect()).await;
-                let body = body.map_err(Problem::bad_request)?.map_err(Problem::bad_request)?.to_bytes();
-                self.api.call(name, &body).await.map(response::reply)
+                self.api.call(name, &read_body(body, BODY_BYTES_MAX).await?).await.map(response::reply)
             }
-            _ => Err(Problem::new(
-                StatusCode::METHOD_NOT_ALLOWED,
-                "The method is wrong.",
-                "Use GET for files, and POST for calls.",
-            )),
+            _ => Err(wrong_method()),
         }
     }
+}
+
+async fn read_body(body: Incoming, bytes_max: usize) -> Result<Bytes> {
+    let body = tokio::time::timeout(REQUEST_TIMEOUT, Limited::new(body, bytes_max).collect()).await;
+    match body.map_err(Problem::bad_request)? {
+        Ok(body) => Ok(body.to_bytes()),
+        Err(error) if error.is::<LengthLimitError>() => Err(Problem::new(
+            StatusCode::PAYLOAD_TOO_LARGE,
+            "The request is too large for the console.",
+            "Use `etcdctl` for large files and values.",
+        )),
+        Err(error) => Err(Problem::bad_request(error)),
+    }
+}
+
+fn wrong_method() -> Problem {
+    Problem::new(
+        StatusCode::METHOD_NOT_ALLOWED,
+        "The method is wrong.",
+        "Use GET for files, and POST for calls.",
+    )
 }

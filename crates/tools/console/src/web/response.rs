@@ -33,7 +33,7 @@ const HEADERS: [(&str, &str); 6] = [
 ];
 
 /// Returns a file that `npm run build` has written.
-pub fn file(path: &str, cookie: String) -> Result<Response> {
+pub fn file(path: &str) -> Result<Response> {
     let (content_type, content) = match path {
         "/" => ("text/html; charset=utf-8", include_str!("../../web/dist/index.html")),
         "/app.js" => ("text/javascript; charset=utf-8", include_str!("../../web/dist/app.js")),
@@ -47,7 +47,11 @@ pub fn file(path: &str, cookie: String) -> Result<Response> {
             ));
         }
     };
-    with_header(whole(StatusCode::OK, content_type, content), "set-cookie", cookie)
+    Ok(whole(StatusCode::OK, content_type, content))
+}
+
+pub fn with_cookie(response: Response, cookie: String) -> Result<Response> {
+    with_header(response, "set-cookie", cookie)
 }
 
 pub fn redirect(location: String) -> Result<Response> {

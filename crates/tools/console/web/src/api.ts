@@ -4,6 +4,8 @@
 export interface Problem {
   problem: string;
   advice: string;
+  /** A shared console has no session for this browser. */
+  needsLogin?: boolean;
 }
 
 export interface Finding extends Problem {
@@ -15,6 +17,18 @@ export interface Session {
   source: string;
   user: string | null;
   hasBackup: boolean;
+  allowsAdmin: boolean;
+  /** Whether each visitor logs in. */
+  isShared: boolean;
+}
+
+/** The first key of a range and the first one after it, in hex. */
+export type Span = [start: string, end: string | null];
+
+export interface Rights {
+  isRoot: boolean;
+  read: Span[];
+  write: Span[];
 }
 
 export interface Status {
@@ -104,6 +118,13 @@ export interface RestoreTarget extends Moment {
 
 export type RestoreOption = "overwrite" | "delete" | "withoutLeases" | "locks";
 
+export interface Preview {
+  plan: number;
+  /** The last one has the sums. */
+  lines: string[];
+  writes: number;
+}
+
 export interface Content {
   base64: string;
   json: string | null;
@@ -164,6 +185,16 @@ export interface Access {
   roles: { name: string; permissions: Permission[] }[];
 }
 
+/** A change of access. */
+export type Step =
+  | { action: "addUser"; user: string; hasPassword: boolean }
+  | { action: "deleteUser" | "setPassword"; user: string }
+  | { action: "grantRole" | "revokeRole"; user: string; role: string }
+  | { action: "addRole" | "deleteRole"; role: string }
+  | { action: "grantPrefix"; role: string; prefix: string; access: string }
+  | { action: "revokePermission"; role: string; key: string; end: string }
+  | { action: "revokeLease"; id: string };
+
 export type Rates = Record<
   "weight" | "requests" | "errors" | "delayed" | "received_bytes" | "sent_bytes" | "keys" | "events",
   number
@@ -195,7 +226,10 @@ export interface Quota {
 
 /** The request and the response of each call. */
 export interface Calls {
+  login: [{ name: string; password: string }, object];
+  logout: [object, object];
   session: [object, Session];
+  rights: [object, Rights];
   overview: [object, ClusterState | SnapshotState];
   compare: [object, { revision: number; members: number; findings: Finding[] }];
   keys: [
@@ -203,6 +237,7 @@ export interface Calls {
     { entries: Entry[]; total: number; next: string | null },
   ];
   value: [Moment & { key: string; reveal: boolean }, Value | null];
+  revision: [{ key: string }, number];
   history: [
     { key: string; before?: number; search: boolean },
     { versions: Version[]; end: "more" | "searchable" | "compacted" | "complete"; before: number },
@@ -217,23 +252,24 @@ export interface Calls {
     },
   ];
   versions: [{ key: string }, Logged[]];
-  preview: [
-    RestoreTarget & Record<RestoreOption, boolean>,
-    { plan: number; lines: string[]; writes: number; namespace: string | null },
-  ];
+  preview: [RestoreTarget & Record<RestoreOption, boolean>, Preview & { namespace: string | null }];
+  upload: [{ file: string; overwrite: boolean }, Preview];
+  transfer: [{ from: string; to: string; isFolder: boolean; isRename: boolean; overwrite: boolean }, Preview];
   write: [{ key: string; revision: number; change: { put: string } | "delete" }, { revision: number }];
   countFolder: [{ prefix: string }, { count: number; revision: number; hasObjects: boolean }];
   deleteFolder: [{ prefix: string; count: number; revision: number }, { revision: number }];
   leases: [{ offset: number }, { leases: Lease[]; total: number; pageSize: number }];
   lease: [{ id: string; offset: number }, { lease: Lease | null; pageSize: number }];
   access: [object, Access];
+  describeStep: [Step, { command: string; warning: string | null }];
+  executeStep: [Step & { password: string }, object];
   load: [object, Top];
   quotas: [object, Quota[]];
 }
 
 export type StreamRequest<N> = N extends "search"
   ? Moment & { text: string; inValues: boolean }
-  : N extends "restore"
+  : N extends "apply"
     ? { plan: number }
     : N extends "export"
       ? Moment & { prefix: string; reveal: boolean }
@@ -243,7 +279,7 @@ export type StreamRequest<N> = N extends "search"
 export interface Streams {
   changes: { events: (Change & { key: string })[]; total: number };
   /** The last message has the outcome. */
-  restore: { done: number; lines?: string[] };
+  apply: { done: number; lines?: string[] };
   export: {
     /** The next part of the file. */
     text: string;

@@ -1,9 +1,11 @@
 // The frame around all views.
 import { type JSX, render } from "preact";
-import { useEffect } from "preact/hooks";
-import { takeToken } from "./lib/client";
-import { useCall } from "./lib/hooks";
+import { useEffect, useLayoutEffect, useState } from "preact/hooks";
+import type { Problem } from "./api";
+import { call, onLoginNeeded, takeToken } from "./lib/client";
+import { type Loaded, useCall } from "./lib/hooks";
 import { link, useRoute } from "./lib/route";
+import { ALL_RIGHTS, mayAdminister, mayChangeBelow, type Session } from "./lib/session";
 import { load, save } from "./lib/storage";
 import { Badge, Choice, IconButton } from "./parts/basics";
 import { Await } from "./parts/notice";
@@ -11,6 +13,7 @@ import { Access } from "./views/access";
 import { Keys } from "./views/keys";
 import { Leases } from "./views/leases";
 import { Load } from "./views/load";
+import { Login } from "./views/login";
 import { Overview } from "./views/overview";
 import { Space } from "./views/space";
 
@@ -23,7 +26,15 @@ const VIEWS = [
   { id: "access", title: "Access", View: Access },
 ] as const;
 
-const MODES = { "read-only": "Read-only", writable: "Writes allowed", snapshot: "Snapshot" };
+/** Tells the other tabs, which share the cookie, who has logged in, or null after a logout. */
+const tabs = new BroadcastChannel("session");
+
+function Mode(session: Session): JSX.Element {
+  if (mayChangeBelow(session, "") || (session.mode === "writable" && !session.rights))
+    return <Badge tone="warning">Writes allowed</Badge>;
+  if (mayAdminister(session)) return <Badge tone="warning">Keys read-only</Badge>;
+  return <Badge>{session.mode === "snapshot" ? "Snapshot" : "Read-only"}</Badge>;
+}
 
 function applyTheme(): void {
   document.documentElement.style.colorScheme = load("theme") ?? "";
@@ -36,15 +47,56 @@ function switchTheme(): void {
   applyTheme();
 }
 
+/** Returns the session with the rights of its user, which are read again for each `view`. */
+function useSession(view: string): Loaded<Session> {
+  const settings = useCall("session", {});
+  const { data, problem, retry } = useCall("rights", settings.data ? {} : null, {
+    epoch: VIEWS.findIndex(({ id }) => id === view),
+  });
+  if (!settings.data) return settings;
+  // A visitor's views depend on the rights. A console of one person must also work without a quorum.
+  if (settings.data.isShared && !data) return { problem, retry };
+  return { ...settings, data: { ...settings.data, rights: data ?? (problem && ALL_RIGHTS) } };
+}
+
+function isOffered(view: string, session?: Session): boolean {
+  if (!session?.rights || session.rights.isRoot) return true;
+  return view !== "load" && !(view === "overview" && session.isShared);
+}
+
+async function logOut(): Promise<void> {
+  const { problem } = await call("logout", {});
+  if (problem) return alert(`You are still logged in. ${problem.problem}`);
+  tabs.postMessage(null);
+  location.replace("/");
+}
+
 function App(): JSX.Element {
   const { view, params } = useRoute();
-  const { id, title, View } = VIEWS.find(({ id }) => id === view) ?? VIEWS[0];
-  const session = useCall("session", {});
+  const session = useSession(view);
+  const offered = VIEWS.filter(({ id }) => isOffered(id, session.data));
+  const { id, title, View } = VIEWS.find(({ id }) => id === view) ?? offered[0] ?? VIEWS[0];
+  const [loginReason, setLoginReason] = useState<Problem>();
+  useLayoutEffect(() => onLoginNeeded((reason) => setLoginReason((first) => first ?? reason)), []);
   const subject = params.key ?? params.folder ?? params.prefix ?? params.id;
   useEffect(() => {
     document.title = [subject, title, "Balsa console"].filter(Boolean).join(" · ");
   }, [subject, title]);
   const { data } = session;
+  // Nothing of one user stays on the page of another.
+  const switchTo = (user: string | null): void => {
+    if (user && user === data?.user) return setLoginReason(undefined);
+    setLoginReason({ problem: "The session has ended.", advice: "" });
+    if (user) location.reload();
+  };
+  useLayoutEffect(() => {
+    tabs.onmessage = ({ data: user }: MessageEvent<string | null>) => switchTo(user);
+  });
+  const resume = (user: string | null): void => {
+    tabs.postMessage(user);
+    switchTo(user);
+  };
+  if (loginReason && !data) return <Login onDone={resume} />;
   return (
     <>
       <header>
@@ -54,7 +106,7 @@ function App(): JSX.Element {
         <Choice
           look="tabs"
           label="Views"
-          options={VIEWS.map(({ id, title }) => [id, title])}
+          options={offered.map(({ id, title }) => [id, title])}
           current={id}
           href={link}
         />
@@ -62,13 +114,15 @@ function App(): JSX.Element {
           {data?.user && `${data.user} @ `}
           {data?.source}
         </span>
-        {data && <Badge tone={data.mode === "writable" ? "warning" : "plain"}>{MODES[data.mode]}</Badge>}
+        {data && <Mode {...data} />}
+        {data?.isShared && <button onClick={() => void logOut()}>Log out</button>}
         <IconButton icon="theme" label="Switch between light and dark" onClick={switchTheme} />
       </header>
       <main>
         <h1 class="unseen">{title}</h1>
         <Await loaded={session}>{(session) => <View params={params} session={session} />}</Await>
       </main>
+      {loginReason && <Login former={{ user: data?.user ?? "", reason: loginReason }} onDone={resume} />}
     </>
   );
 }

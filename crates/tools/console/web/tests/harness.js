@@ -12,7 +12,12 @@ const TIMEOUT_MS = 45_000;
 
 assert(process.env.CONSOLE_TEST, "run: cargo test -p balsa-etcdctl console:: -- --ignored");
 export const settings = JSON.parse(process.env.CONSOLE_TEST);
-export const CLUSTER = [`--endpoints=${settings.endpoint}`, "--command-timeout=30s", "--dial-timeout=30s"];
+export const CLUSTER = [
+  `--endpoints=${settings.endpoint}`,
+  "--command-timeout=30s",
+  "--dial-timeout=30s",
+  ...settings.tls,
+];
 
 const executablePath = execFileSync("sh", ["-c", "command -v chromium"], { encoding: "utf8" }).trim();
 const browser = await chromium.launch({ executablePath, args: ["--disable-gpu", "--disable-quic"] });
@@ -22,6 +27,9 @@ const run = (args, input) =>
   execFileSync(settings.etcdctl, [...CLUSTER, ...args], { input, encoding: "utf8" });
 
 export const ctl = (...args) => run(args);
+
+/** Runs commands whose words have no spaces. */
+export const ctlAll = (...lines) => lines.forEach((line) => run(line.split(" ")));
 
 /** Returns the revision. */
 export const put = (key, value, ...flags) =>
@@ -95,6 +103,11 @@ class Tab {
     return this.find(role, name).first().click();
   }
 
+  /** Clicks a button of the open dialog. */
+  confirm(name) {
+    return this.find("dialog").getByRole("button", { name, exact: true }).click();
+  }
+
   async texts(selector) {
     return (await this.page.locator(selector).allInnerTexts()).map((text) =>
       text.replace(/\s+/g, " ").trim(),
@@ -125,6 +138,11 @@ class Tab {
     ]) {
       await page.emulateMedia({ colorScheme });
       await page.setViewportSize({ width, height: 800 });
+      if (process.env.CONSOLE_SCREENSHOTS) {
+        await page.screenshot({
+          path: `${process.env.CONSOLE_SCREENSHOTS}/${Date.now()}-${colorScheme}.png`,
+        });
+      }
       const violations = await page.evaluate(
         async () => (await window.axe.run({ resultTypes: ["violations"] })).violations,
       );
@@ -142,7 +160,7 @@ class Tab {
 /** Declares a test with a new tab. It also fails for script errors, violations of the policy, and foreign requests. */
 export function scenario(name, steps) {
   test(name, async (t) => {
-    const page = await browser.newPage();
+    const page = await browser.newPage({ ignoreHTTPSErrors: true });
     t.after(() => page.close());
     page.setDefaultTimeout(TIMEOUT_MS);
     const errors = [];
@@ -150,7 +168,7 @@ export function scenario(name, steps) {
     page.on("console", (line) => /Security Policy|Trusted/.test(line.text()) && errors.push(line.text()));
     page.on(
       "request",
-      (request) => request.url().startsWith("http://127.0.0.1:") || errors.push(request.url()),
+      (request) => /^https?:\/\/127\.0\.0\.1:/.test(request.url()) || errors.push(request.url()),
     );
     await steps(new Tab(t, page));
     assert.deepEqual(errors, []);

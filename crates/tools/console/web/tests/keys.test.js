@@ -231,7 +231,7 @@ scenario("a namespace is found by its name, and Escape does not interrupt its re
   await tab.click("link", "Look for a Kubernetes namespace of this name");
   await tab.click("link", `Show revision ${before}`);
   await tab.click("button", "Restore");
-  await tab.page.route("**/api/restore", async (route) => {
+  await tab.page.route("**/api/apply", async (route) => {
     await tab.page.keyboard.press("Escape");
     await route.continue();
   });

@@ -117,10 +117,6 @@ async function edit(tab, change) {
   await tab.click("button", "Review");
 }
 
-async function confirm(tab, verb) {
-  await tab.find("dialog").getByRole("button", { name: verb }).click();
-}
-
 scenario("writes ask first, and fail if the key has changed", async (tab) => {
   await tab.open("keys?prefix=/w/", WRITABLE);
   await tab.click("button", "New key");
@@ -130,7 +126,7 @@ scenario("writes ask first, and fail if the key has changed", async (tab) => {
   await tab.click("button", "Review");
   await tab.shows("Write this change?");
   assert.equal(stored("/w/a"), "");
-  await confirm(tab, "Write");
+  await tab.confirm("Write");
   await tab.lists("[role=treeitem]", ["a"]);
   assert.equal(stored("/w/a"), "one");
 
@@ -141,14 +137,14 @@ scenario("writes ask first, and fail if the key has changed", async (tab) => {
   ]) {
     await begin();
     put("/w/a", `before ${verb}`);
-    await confirm(tab, verb);
-    await tab.shows("The key has changed meanwhile. Nothing was written.");
+    await tab.confirm(verb);
+    await tab.shows("The key has changed meanwhile.");
     await tab.audit();
     await tab.page.keyboard.press("Escape");
     await tab.lists(".code", [`before ${verb}`]);
   }
   await tab.click("button", "Delete");
-  await confirm(tab, "Delete");
+  await tab.confirm("Delete");
   await tab.shows("This key does not exist");
   assert.equal(ctl("get", "/w/a"), "");
 });
@@ -164,7 +160,7 @@ scenario("an edit keeps the lease and all other bytes", async (tab) => {
     await tab.go(`keys?key=${key}`);
     await tab.lists("h2", [key]);
     await edit(tab, (text) => text.replace("x", "y").replace("78", "79"));
-    await confirm(tab, "Write");
+    await tab.confirm("Write");
     await tab.shows(new RegExp(`Version 2 .*Lease ${lease}`));
     assert.equal(stored(key), value.replace("x", "y"));
   }
@@ -181,7 +177,7 @@ scenario(
       tab.page.waitForEvent("dialog").then((dialog) => dialog.dismiss()),
       tab.page.keyboard.press("Escape"),
     ]);
-    await confirm(tab, "Back");
+    await tab.confirm("Back");
     assert.match(await tab.page.locator(".cm-content:focus").textContent(), /"size":2/);
   },
 );
@@ -194,7 +190,7 @@ scenario("nothing is written that Kubernetes could not decode", async (tab) => {
   };
   await tab.open("keys?key=/registry/a.io/widgets/w", WRITABLE);
   await edit(tab, (text) => text.slice(0, -1));
-  await confirm(tab, "Write");
+  await tab.confirm("Write");
   await tab.shows("cannot be decoded as one. Nothing was written.");
   for (const [name, value, expected] of [
     ["configmaps/a/web", map.subarray(0, -1), 422],

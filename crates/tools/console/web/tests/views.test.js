@@ -104,8 +104,7 @@ scenario("users and roles have their permissions, and missing ones are explained
   await tab.audit();
 
   await tab.open("keys", [...CLUSTER, "--user=ann:pw"]);
-  await tab.shows("This user has no permission");
-  await tab.audit();
+  await tab.shows("3 keys");
   await tab.click("link", "Access");
   await tab.lists(ROWS, [USERS[0], ROLES[0]]);
   await tab.click("link", "/s/big/");
@@ -115,7 +114,7 @@ scenario("users and roles have their permissions, and missing ones are explained
   await tab.shows(/Deleted keys are unknown.*Only the role root/);
   await tab.go("keys?find=values&prefix=xxx");
   await tab.lists(".matches a", ["/s/big/1", "/s/big/2", "/s/big/3"]);
-  await tab.click("link", "Load");
+  await tab.go("load");
   await tab.shows("Only the role root may see the load.");
 });
 

@@ -16,14 +16,35 @@ export function takeToken(): void {
   history.replaceState(null, "", `/${location.hash}`);
 }
 
+let lastInput = Date.now();
+for (const type of ["pointerdown", "keydown", "wheel"]) {
+  addEventListener(type, () => (lastInput = Date.now()), { capture: true, passive: true });
+}
+
+let loginHandler: ((reason: Problem) => void) | undefined;
+
+/** Sets what happens when a shared console refuses a call for lack of a session. */
+export function onLoginNeeded(handler: (reason: Problem) => void): void {
+  loginHandler = handler;
+}
+
 function post(name: string, request: object, signal?: AbortSignal): Promise<Response> {
-  const headers = { authorization: `Bearer ${load("token")}`, "content-type": "application/json" };
+  const token = load("token");
+  const headers = {
+    ...(token && { authorization: `Bearer ${token}` }),
+    "content-type": "application/json",
+    // Calls that the page repeats by itself must not keep a session open.
+    "balsa-idle-seconds": String(Math.floor((Date.now() - lastInput) / 1000)),
+  };
   return fetch(`/api/${name}`, { method: "POST", headers, body: JSON.stringify(request), signal });
 }
 
 function parse<T>(text: string): Result<T> {
-  const message = JSON.parse(text) as object | null;
-  return message && "problem" in message ? { problem: message as Problem } : { data: message as T };
+  const message: unknown = JSON.parse(text);
+  if (!(message instanceof Object && "problem" in message)) return { data: message as T };
+  const problem = message as Problem;
+  if (problem.needsLogin) loginHandler?.(problem);
+  return { problem };
 }
 
 export async function call<N extends keyof Calls>(

@@ -4,6 +4,7 @@ import { jsonLanguage } from "@codemirror/lang-json";
 import { yamlLanguage } from "@codemirror/lang-yaml";
 import { bracketMatching, HighlightStyle, syntaxHighlighting } from "@codemirror/language";
 import { setDiagnostics } from "@codemirror/lint";
+import { search, searchKeymap } from "@codemirror/search";
 import { Compartment, EditorState } from "@codemirror/state";
 import { EditorView, highlightSpecialChars, keymap, lineNumbers } from "@codemirror/view";
 import { tags } from "@lezer/highlight";
@@ -28,6 +29,19 @@ const theme = EditorView.theme({
   ".cm-gutters": { border: "none", background: "var(--shade)", color: "var(--muted)" },
   ".invisible": { color: "var(--red)" },
   ".cm-tooltip": { border: "1px solid var(--line)", background: "var(--card)" },
+  ".cm-panels": { background: "var(--shade)", color: "var(--text)" },
+  ".cm-panels-top": { borderBottom: "1px solid var(--line)" },
+  ".cm-textfield, .cm-button, .cm-button:active": {
+    border: "1px solid var(--line)",
+    borderRadius: "6px",
+    background: "var(--card)",
+    color: "inherit",
+    fontFamily: "inherit",
+    fontSize: "0.8125rem",
+  },
+  ".cm-panel.cm-search [name=close]": { color: "inherit" },
+  ".cm-searchMatch": { backgroundColor: "color-mix(in srgb, var(--amber) 12%, transparent)" },
+  ".cm-searchMatch-selected": { outline: "1px solid var(--amber)" },
   // The default underline is a data URL, which the content security policy forbids.
   ".cm-lintRange-error": { backgroundImage: "none", textDecoration: "underline wavy var(--red)" },
 });
@@ -91,7 +105,13 @@ export function createView(host: HTMLElement, draft: Draft, onChange: (text: str
       bracketMatching(),
       highlightSpecialChars({ addSpecialChars: /[\u202a-\u202c\u2068]/, render: showInvisible }),
       history(),
-      keymap.of([{ key: "Enter", run: breakLine, shift: breakLine }, ...defaultKeymap, ...historyKeymap]),
+      search({ top: true, literal: true }),
+      keymap.of([
+        { key: "Enter", run: breakLine, shift: breakLine },
+        ...searchKeymap,
+        ...defaultKeymap.filter(({ key }) => key !== "Escape"),
+        ...historyKeymap,
+      ]),
       EditorView.domEventHandlers({ beforeinput: typeOverSelection }),
       EditorView.lineWrapping,
       EditorView.contentAttributes.of({ "aria-label": "Value", tabindex: "0" }),

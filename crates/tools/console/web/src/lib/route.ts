@@ -1,6 +1,6 @@
 // The address of a view: `#/keys?key=/a/b&tab=history`. All that is worth a bookmark is a parameter.
 import { useLayoutEffect, useState } from "preact/hooks";
-import type { Session } from "../api";
+import type { Session } from "./session";
 
 export type Params = Partial<Record<string, string>>;
 

@@ -37,6 +37,46 @@ export function IconButton(props: {
   );
 }
 
+export function Checkbox({
+  isOn,
+  set,
+  children,
+}: Parent & { isOn: boolean; set: (isOn: boolean) => void }): JSX.Element {
+  return (
+    <label>
+      <input type="checkbox" checked={isOn} onChange={() => set(!isOn)} />
+      {children}
+    </label>
+  );
+}
+
+interface FieldProps {
+  label: string;
+  value: string;
+  set: (value: string) => void;
+  /** Makes it a field for a password. */
+  password?: "current-password" | "new-password";
+  isOptional?: boolean;
+}
+
+export function Field({ label, value, set, password, isOptional }: FieldProps): JSX.Element {
+  const common = {
+    value,
+    required: !isOptional,
+    onInput: (event: Event) => set((event.target as HTMLInputElement).value),
+  };
+  return (
+    <label>
+      {label}
+      {password ? (
+        <input {...common} type="password" autocomplete={password} />
+      ) : (
+        <input {...common} spellcheck={false} autocapitalize="off" />
+      )}
+    </label>
+  );
+}
+
 export function Badge({ tone = "plain", children }: Parent & { tone?: Tone }): JSX.Element {
   return <span class={`badge ${tone}`}>{children}</span>;
 }

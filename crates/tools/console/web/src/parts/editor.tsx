@@ -1,4 +1,5 @@
 // The editor of a value, with its tools and its warning about broken syntax.
+import { openSearchPanel } from "@codemirror/search";
 import type { EditorView } from "@codemirror/view";
 import type { JSX } from "preact";
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
@@ -99,6 +100,9 @@ export function ValueEditor({
             Byte order mark
           </label>
         )}
+        <button type="button" onClick={() => view.current && openSearchPanel(view.current)}>
+          Search
+        </button>
         {!draft.isHex && (
           <>
             <select

@@ -1,11 +1,14 @@
 // Leases with their time left and their keys.
 import type { JSX } from "preact";
-import type { Lease } from "../api";
+import { useState } from "preact/hooks";
+import type { Lease, Step } from "../api";
 import { duration, whole } from "../lib/format";
 import { useCall } from "../lib/hooks";
 import { integer, link, type ViewProps } from "../lib/route";
+import { mayAdminister } from "../lib/session";
 import { Card, Empty, Meter, Table } from "../parts/basics";
 import { Await, Notice } from "../parts/notice";
+import { StepButton, StepDialog } from "./admin";
 
 interface Props {
   offset: number;
@@ -19,7 +22,7 @@ export function Leases({ params: { id, offset }, session }: ViewProps): JSX.Elem
       ? { intervalMs: 0, timeTitle: "Time left after a restore" }
       : { intervalMs: 3000, timeTitle: "Time left" };
   return id ? (
-    <Single id={id} offset={integer(offset)} {...timing} />
+    <Single id={id} mayRevoke={mayAdminister(session)} offset={integer(offset)} {...timing} />
   ) : (
     <List offset={integer(offset)} {...timing} />
   );
@@ -82,17 +85,34 @@ function List({ offset, intervalMs, timeTitle }: Props): JSX.Element {
   );
 }
 
-function Single({ id, offset, intervalMs, timeTitle }: Props & { id: string }): JSX.Element {
+function Single({
+  id,
+  mayRevoke,
+  offset,
+  intervalMs,
+  timeTitle,
+}: Props & { id: string; mayRevoke: boolean }): JSX.Element {
+  const [step, setStep] = useState<Step>();
+  const loaded = useCall("lease", { id, offset }, { intervalMs });
+  const lease = loaded.data?.lease;
+  const close = (isDone: boolean): void => {
+    setStep(undefined);
+    if (isDone) loaded.retry();
+  };
   return (
     <Card
       title={`Lease ${id}`}
       tools={
-        <a class="button" href={link("leases")}>
-          All leases
-        </a>
+        <>
+          {mayRevoke && lease && <StepButton step={{ action: "revokeLease", id: lease.id }} open={setStep} />}
+          <a class="button" href={link("leases")}>
+            All leases
+          </a>
+        </>
       }
     >
-      <Await loaded={useCall("lease", { id, offset }, { intervalMs })}>
+      {step && <StepDialog step={step} onClose={close} />}
+      <Await loaded={loaded}>
         {({ lease, pageSize }) =>
           lease ? (
             <>

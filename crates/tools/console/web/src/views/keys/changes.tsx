@@ -5,6 +5,7 @@ import type { Change, Streams } from "../../api";
 import { count, relative, size } from "../../lib/format";
 import { useStream } from "../../lib/hooks";
 import { link } from "../../lib/route";
+import { mayRead, type Session } from "../../lib/session";
 import { Badge, Empty, type Parent, Path, Table } from "../../parts/basics";
 import { Await } from "../../parts/notice";
 import { forgetMeasurements } from "../space/measurement";
@@ -25,8 +26,9 @@ export function ChangeBadge({ version }: Pick<Change, "version">): JSX.Element {
 export function Changes({
   folder,
   prefix,
+  session,
   children,
-}: Parent & { folder: string; prefix: string }): JSX.Element {
+}: Parent & { folder: string; prefix: string; session: Session }): JSX.Element {
   const loaded = useStream("changes", { prefix: folder }, merge);
   const [paused, setPaused] = useState<Batch>();
   return (
@@ -41,17 +43,19 @@ export function Changes({
             </>
           )}
         </h2>
-        <a class="button" href={link("keys", { prefix, folder, tab: "earlier" })}>
-          Earlier changes
-        </a>
+        {mayRead(session, { key: folder, isPrefix: true }) && (
+          <a class="button" href={link("keys", { prefix, folder, tab: "earlier" })}>
+            Earlier changes
+          </a>
+        )}
         <a class="button" href={link("space", { prefix: folder })} onClick={forgetMeasurements}>
           Measure space
         </a>
         <button onClick={() => setPaused(paused ? undefined : loaded.data)}>
           {paused ? "Resume" : "Pause"}
         </button>
-        {children}
       </div>
+      <div class="bar folder">{children}</div>
       <Await loaded={{ ...loaded, data: paused ?? loaded.data }}>
         {({ events, total }) =>
           total ? (

@@ -1,17 +1,21 @@
 // One key: its value or its history, and the buttons that change it.
 import type { JSX } from "preact";
-import { useState } from "preact/hooks";
+import { useEffect, useState } from "preact/hooks";
 import type { Value } from "../../api";
 import { size, whole } from "../../lib/format";
 import { useCall } from "../../lib/hooks";
 import { integer, link, type ViewProps } from "../../lib/route";
+import { mayChange } from "../../lib/session";
 import { Choice, Empty, Path } from "../../parts/basics";
 import { Await } from "../../parts/notice";
 import { History } from "./history";
 import { sameTree } from "./moment";
 import { Restore } from "./restore";
+import { TransferActions } from "./transfer";
 import { Viewer } from "./viewer";
 import { Deletion, Editor } from "./write";
+
+const FOLLOW_INTERVAL_MS = 1000;
 
 interface Props extends ViewProps {
   name: string;
@@ -27,11 +31,19 @@ export function Detail({ name, params, session, epoch, refresh }: Props): JSX.El
   const [reveal, setReveal] = useState(false);
   // A dialog keeps the version that the user has seen.
   const [dialog, setDialog] = useState<{ Dialog: typeof Deletion; value: Value }>();
-  const [cancellations, setCancellations] = useState(0);
+  const [reloads, setReloads] = useState(0);
   const loaded = useCall("value", tab === "value" ? { key: name, revision, timeline, reveal } : null, {
-    epoch: epoch + cancellations,
+    epoch: epoch + reloads,
   });
   const value = loaded.data;
+  const isFollowed = tab === "value" && !revision && session.mode !== "snapshot";
+  const latest = useCall("revision", isFollowed ? { key: name } : null, { intervalMs: FOLLOW_INTERVAL_MS });
+  const isOutdated =
+    value !== undefined && latest.data !== undefined && latest.data !== (value?.revision ?? 0);
+  useEffect(() => {
+    if (isOutdated) setReloads((old) => old + 1);
+  }, [isOutdated, latest.data]);
+  const target = { key: name, isPrefix: false };
   const href = (tab: string, tree = sameTree(params)): string =>
     link("keys", { ...tree, find: params.find, key: name, format, tab: tab === "value" ? "" : tab });
   const folderHref = (folder: string): string =>
@@ -40,7 +52,7 @@ export function Detail({ name, params, session, epoch, refresh }: Props): JSX.El
   const close = (written?: string): void => {
     setDialog(undefined);
     if (written) refresh();
-    else setCancellations(cancellations + 1);
+    else setReloads(reloads + 1);
   };
   return (
     <>
@@ -51,14 +63,11 @@ export function Detail({ name, params, session, epoch, refresh }: Props): JSX.El
         <h2 title={name}>
           <Path path={name} href={folderHref} />
         </h2>
-        {value && (
-          <Restore
-            target={{ key: name, isPrefix: false, revision, timeline }}
-            session={session}
-            refresh={refresh}
-          />
+        {value && <Restore target={{ ...target, revision, timeline }} session={session} refresh={refresh} />}
+        {isFollowed && (
+          <TransferActions target={target} exists={Boolean(value)} session={session} refresh={refresh} />
         )}
-        {session.mode === "writable" && value && !revision && (
+        {mayChange(session, target) && value && !revision && (
           <>
             {value.content && <button onClick={() => setDialog({ Dialog: Editor, value })}>Edit</button>}
             <button onClick={() => setDialog({ Dialog: Deletion, value })}>Delete</button>
@@ -87,7 +96,7 @@ export function Detail({ name, params, session, epoch, refresh }: Props): JSX.El
       {tab === "history" ? (
         <History name={name} epoch={epoch} hasBackup={session.hasBackup} {...viewer} />
       ) : (
-        <Await loaded={loaded}>
+        <Await loaded={{ ...loaded, problem: loaded.problem ?? latest.problem }}>
           {(value) =>
             value ? (
               <>

@@ -1,14 +1,17 @@
-// The buttons and dialogs that download and delete a folder.
+// The buttons of a folder, and the dialogs that download and delete it.
 import type { JSX } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
-import type { Moment, Session, Streams } from "../../api";
+import type { Moment, Streams } from "../../api";
 import { call, type Result, stream } from "../../lib/client";
 import { saveFile } from "../../lib/download";
 import { count, segments } from "../../lib/format";
 import { useCall } from "../../lib/hooks";
+import { mayChange, mayChangeBelow, mayRead, type Session } from "../../lib/session";
 import { Prose } from "../../parts/basics";
+import { Confirm, Dialog } from "../../parts/dialog";
 import { Await, Notice } from "../../parts/notice";
-import { Bypass, Confirm, Dialog } from "./write";
+import { TransferActions, Upload } from "./transfer";
+import { Bypass } from "./write";
 
 interface Props {
   folder: string;
@@ -22,21 +25,29 @@ export function FolderActions({
   session,
   refresh,
 }: Omit<Props, "onClose"> & { session: Session; refresh: () => void }): JSX.Element {
-  const [dialog, setDialog] = useState<"download" | "deletion">();
+  const [dialog, setDialog] = useState<"download" | "upload" | "deletion">();
+  const target = { key: folder, isPrefix: true };
   // A prefix from the search need not be a folder.
-  const isDeletable = session.mode === "writable" && !moment.revision && folder.endsWith("/");
-  const closeDeletion = (): void => {
+  const isPresentFolder = !moment.revision && folder.endsWith("/");
+  const close = (): void => {
     setDialog(undefined);
     refresh();
   };
   return (
     <>
-      <button onClick={() => setDialog("download")}>Download</button>
-      {isDeletable && <button onClick={() => setDialog("deletion")}>Delete folder</button>}
+      {mayRead(session, target) && <button onClick={() => setDialog("download")}>Download</button>}
+      {!moment.revision && mayChangeBelow(session, folder) && (
+        <button onClick={() => setDialog("upload")}>Upload</button>
+      )}
+      {isPresentFolder && <TransferActions target={target} session={session} refresh={refresh} />}
+      {isPresentFolder && mayChange(session, target) && (
+        <button onClick={() => setDialog("deletion")}>Delete folder</button>
+      )}
+      {dialog === "upload" && <Upload onClose={close} />}
       {dialog === "download" && (
         <Download folder={folder} moment={moment} onClose={() => setDialog(undefined)} />
       )}
-      {dialog === "deletion" && <Deletion folder={folder} onClose={closeDeletion} />}
+      {dialog === "deletion" && <Deletion folder={folder} onClose={close} />}
     </>
   );
 }

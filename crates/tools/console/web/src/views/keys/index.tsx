@@ -2,6 +2,7 @@
 import type { JSX } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { link, type Params, type ViewProps } from "../../lib/route";
+import { mayChangeBelow } from "../../lib/session";
 import { Choice, Empty, IconButton } from "../../parts/basics";
 import { Changes } from "./changes";
 import { Detail } from "./detail";
@@ -44,7 +45,7 @@ export function Keys({ params, session }: ViewProps): JSX.Element {
         <div class="bar">
           <Search params={params} />
           {session.mode !== "snapshot" && <IconButton icon="refresh" label="Refresh" onClick={refresh} />}
-          {session.mode === "writable" && !params.at && (
+          {mayChangeBelow(session, "") && !params.at && (
             <IconButton icon="plus" label="New key" onClick={() => setCreating(true)} />
           )}
         </div>
@@ -69,7 +70,7 @@ export function Keys({ params, session }: ViewProps): JSX.Element {
             refresh={refresh}
           />
         ) : (
-          <Changes key={folder} folder={folder} prefix={prefix}>
+          <Changes key={folder} folder={folder} prefix={prefix} session={session}>
             <FolderActions folder={folder} moment={momentOf(params)} session={session} refresh={refresh} />
           </Changes>
         )}

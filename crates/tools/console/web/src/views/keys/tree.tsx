@@ -33,7 +33,7 @@ export function Tree(tree: TreeProps): JSX.Element {
   return (
     <Await loaded={pages}>
       {([first]) =>
-        first?.total ? (
+        first?.total || first?.entries.length ? (
           <>
             <div
               class="tree"

@@ -7,8 +7,8 @@ import { fromBase64, toBase64 } from "../../lib/content";
 import { BOM, type Draft, fromDraft, toDraft } from "../../lib/draft";
 import { useLeaveWarning } from "../../lib/hooks";
 import { guessSyntax, type Syntax } from "../../lib/syntax";
-import type { Parent, Tone } from "../../parts/basics";
 import { Diff } from "../../parts/code";
+import { Confirm, Dialog } from "../../parts/dialog";
 import { describeMistake, ValueEditor } from "../../parts/editor";
 import { Notice } from "../../parts/notice";
 
@@ -23,73 +23,6 @@ interface Props {
   value?: Value;
   /** Gets the key if it was written. */
   onClose: (written?: string) => void;
-}
-
-export function Dialog({
-  title,
-  onClose,
-  children,
-}: Parent & Pick<Props, "onClose"> & { title: string }): JSX.Element {
-  const ref = useRef<HTMLDialogElement>(null);
-  useLayoutEffect(() => {
-    const dialog = ref.current;
-    dialog?.showModal();
-    // Escape acts like the button, which may ask first or be disabled. The focus can be outside of the dialog.
-    const escape = (event: KeyboardEvent): void => {
-      if (event.key !== "Escape") return;
-      event.preventDefault();
-      dialog?.querySelector<HTMLElement>("[name=cancel]")?.click();
-    };
-    addEventListener("keydown", escape);
-    return () => {
-      removeEventListener("keydown", escape);
-      dialog?.close();
-    };
-  }, []);
-  return (
-    <dialog ref={ref} class="card" aria-label={title} onCancel={() => onClose()}>
-      <h2>{title}</h2>
-      {children}
-    </dialog>
-  );
-}
-
-interface ConfirmProps extends Partial<Parent> {
-  verb: string;
-  tone: Tone;
-  send: () => Promise<Result<unknown>>;
-  /** Is offered after a failure. */
-  retry?: () => void;
-  onDone: () => void;
-  onCancel: () => void;
-}
-
-export function Confirm({ verb, tone, send, retry, onDone, onCancel, children }: ConfirmProps): JSX.Element {
-  const [state, setState] = useState<{ isBusy?: boolean; problem?: Problem }>({});
-  const buttons = useRef<HTMLDivElement>(null);
-  useLayoutEffect(() => buttons.current?.querySelector("button")?.focus(), []);
-  const write = async (event: MouseEvent): Promise<void> => {
-    // The second half of a double click on the previous button is no confirmation.
-    if (state.isBusy || event.detail > 1) return;
-    setState({ isBusy: true });
-    const { problem } = await send();
-    if (problem) setState({ problem });
-    else onDone();
-  };
-  return (
-    <>
-      {state.problem && <Notice problem={state.problem} retry={retry} />}
-      <div ref={buttons} class="actions">
-        {children}
-        <button name="cancel" disabled={state.isBusy} onClick={onCancel}>
-          Cancel
-        </button>
-        <button class={`primary ${tone}`} onClick={(event) => void write(event)}>
-          {state.isBusy ? "Writing…" : verb}
-        </button>
-      </div>
-    </>
-  );
 }
 
 export function Bypass(): JSX.Element {
@@ -122,8 +55,14 @@ function unfold({ text, hasBom }: Draft): string {
   return (hasBom ? BOM : "") + text.replace(/^.{200,}/gm, (line) => line.replaceAll(",", ",\n"));
 }
 
+const draftOf = (value?: Value | null): Draft => toDraft(fromBase64(value?.content?.base64 ?? ""));
+
 export function Editor({ name, value, onClose }: Props): JSX.Element {
-  const original = useMemo(() => toDraft(fromBase64(value?.content?.base64 ?? "")), [value]);
+  const original = useMemo(() => draftOf(value), [value]);
+  /** The version that another client has written during the edit, or null if it has deleted the key. */
+  const [newer, setNewer] = useState<Value | null>();
+  const replaced = newer === undefined ? value : newer;
+  const revision = replaced?.revision ?? 0;
   const [key, setKey] = useState(name);
   const [draft, setDraft] = useState(original);
   const [chosenSyntax, chooseSyntax] = useState<Syntax>();
@@ -143,20 +82,34 @@ export function Editor({ name, value, onClose }: Props): JSX.Element {
     event.preventDefault();
     setBytes(fromDraft(draft));
   };
+  const write = async (bytes: Uint8Array): Promise<Result<unknown>> => {
+    const result = await call("write", { key, revision, change: { put: toBase64(bytes) } });
+    if (!result.problem || !value) return result;
+    const { data } = await call("value", { key, revision: 0, timeline: 0, reveal: value.isSecret });
+    const isComparable = data !== undefined && data?.content !== null;
+    if (isComparable && (data?.revision ?? 0) !== revision) setNewer(data);
+    return result;
+  };
   return (
     <Dialog title={bytes ? "Write this change?" : value ? "Edit the value" : "New key"} onClose={onClose}>
       {(bytes ?? value) && <p class="data">{key}</p>}
       {value?.kind && <Bypass />}
       {bytes && (
         <>
-          <Diff before={unfold(original)} after={unfold(draft)} format="text" />
+          {newer !== undefined && (
+            <p class="notice warning" role="alert">
+              {newer
+                ? `The key has changed meanwhile. This is how your edit differs from its new value, of revision ${revision}.`
+                : "The key was deleted meanwhile. Your edit would create it again, without a lease."}
+            </p>
+          )}
+          <Diff before={unfold(draftOf(replaced))} after={unfold(draft)} format="text" />
           {mistake && <p class="notice warning">{mistake}</p>}
           <Confirm
-            verb="Write"
-            tone="good"
-            send={() =>
-              call("write", { key, revision: value?.revision ?? 0, change: { put: toBase64(bytes) } })
-            }
+            key={revision}
+            verb={newer ? "Overwrite" : "Write"}
+            tone={newer ? "warning" : "good"}
+            send={() => write(bytes)}
             onDone={() => onClose(key)}
             onCancel={cancel}
           >

@@ -1,0 +1,128 @@
+//! Previews the upload of a file, and the copy or rename of a key or a folder.
+use std::collections::BTreeMap;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use http::StatusCode;
+use revert::{Action, Dump, DumpError, DumpOptions, Outcome, Plan, Skip, Step, Transfer, count_keys};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::plans::{LISTED_KEYS_MAX, Plans};
+use crate::key::Key;
+use crate::objects;
+use crate::past::Past;
+use crate::problem::{Problem, Result};
+use crate::source::{Cluster, Source, blocking};
+
+#[derive(Deserialize)]
+pub struct Upload {
+    /// In Base64, because `import` knows several encodings.
+    file: String,
+    overwrite: bool,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Request {
+    from: Key,
+    to: Key,
+    is_folder: bool,
+    is_rename: bool,
+    overwrite: bool,
+}
+
+pub async fn upload(source: &Source, past: &Past, plans: &Plans, upload: Upload) -> Result<Value> {
+    let cluster = source.writable()?;
+    let dump = blocking(move || parse(&upload.file)).await?;
+    let plan = Plan::import(&cluster.client, dump, past.registry.clone(), upload.overwrite, || {}).await?;
+    preview(cluster, plans, plan).await
+}
+
+fn parse(file: &str) -> Result<Dump> {
+    let bytes = BASE64_STANDARD.decode(file).map_err(Problem::bad_request)?;
+    Dump::parse(&mut &bytes[..], &DumpOptions::default()).map_err(|error| match error {
+        DumpError::Read(error) => Problem::bad_request(error),
+        DumpError::Refused(text) => Problem::new(
+            StatusCode::UNPROCESSABLE_ENTITY,
+            format!("The file cannot be imported: {text}."),
+            "",
+        ),
+    })
+}
+
+pub async fn copy_or_rename(source: &Source, past: &Past, plans: &Plans, request: Request) -> Result<Value> {
+    let cluster = source.writable()?;
+    let Request { from: Key(from), to: Key(to), is_folder, is_rename, overwrite } = request;
+    let transfer = Transfer { from, to, is_folder, is_rename, overwrite };
+    let mut plan = Plan::transfer(&cluster.client, &transfer, past.registry.clone()).await?;
+
+    let source_of = |step: &Step| [&transfer.from, &step.key[transfer.to.len()..]].concat();
+    let is_object = |key: &[u8]| past.registry.place(key).is_some();
+    if let Some(step) = plan.writes().find(|step| is_object(&step.key))
+        && let Some(kv) = source.get(&source_of(step).into(), 0).await?
+    {
+        objects::check_put(source, &step.key, &kv.value).await?;
+    }
+    if plan.writes().any(|step| is_object(&step.key) || is_rename && is_object(&source_of(step))) {
+        plan.warnings.push("an object of Kubernetes has its name in its value too, so prefer kubectl".into());
+    }
+    preview(cluster, plans, plan).await
+}
+
+async fn preview(cluster: &Cluster, plans: &Plans, mut plan: Plan) -> Result<Value> {
+    if let Some(user) = &cluster.user {
+        plan.check_permissions(&cluster.client, user).await?;
+    }
+    plan.preview_room(&cluster.client).await?;
+
+    let mut lines = lists(plan.steps.iter());
+    lines.extend(plan.warnings.iter().map(|warning| format!("Warning: {warning}")));
+    let writes = plan.writes().count();
+    let created = plan.writes().filter(|step| step.action == Action::Create).count();
+    lines.push(format!(
+        "{created} to create, {} to overwrite, {} skipped, {} unchanged.",
+        writes - created,
+        plan.steps.len() - writes,
+        plan.unchanged
+    ));
+    Ok(json!({"plan": plans.keep(plan, report), "lines": lines, "writes": writes}))
+}
+
+fn report(plan: &Plan, outcome: &Outcome, _: &Cluster) -> Vec<String> {
+    let skipped = lists(outcome.skipped.iter().map(|at| &plan.steps[*at]));
+    [format!("Wrote {}.", count_keys(outcome.written))].into_iter().chain(skipped).collect()
+}
+
+/// Lists keys by what happens to them.
+fn lists<'a>(steps: impl Iterator<Item = &'a Step>) -> Vec<String> {
+    let mut groups = BTreeMap::<(&str, Option<Skip>), Vec<&Step>>::new();
+    for step in steps {
+        let verb = match (step.skip, step.action) {
+            (Some(_), _) => "Skip",
+            (None, Action::Create) => "Create",
+            (None, _) => "Overwrite",
+        };
+        groups.entry((verb, step.skip)).or_default().push(step);
+    }
+
+    let mut lines = Vec::new();
+    for ((verb, skip), steps) in groups {
+        let reason = skip.map(|skip| format!(" ({})", explanation(skip))).unwrap_or_default();
+        lines.push(format!("{verb} {}{reason}:", count_keys(steps.len())));
+        lines.extend(steps.iter().take(LISTED_KEYS_MAX).map(|step| format!("  {}", Key(step.key.clone()))));
+        if steps.len() > LISTED_KEYS_MAX {
+            lines.push(format!("  and {} more", steps.len() - LISTED_KEYS_MAX));
+        }
+    }
+    lines
+}
+
+fn explanation(skip: Skip) -> &'static str {
+    match skip {
+        Skip::Differs => "exists with other contents; choose to overwrite such keys",
+        Skip::Conflict => "this key or its source has changed since the preview, and both stay as they are",
+        Skip::LeaseEnded => "the lease has ended since the preview",
+        Skip::LeaseDenied => "the user may not write it, or another key of its lease",
+        _ => skip.explanation(),
+    }
+}

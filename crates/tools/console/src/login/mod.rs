@@ -1,0 +1,119 @@
+//! The sessions of a shared console. Only a token from the cluster opens one.
+mod attempts;
+mod visitor;
+
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use http::StatusCode;
+use serde::Deserialize;
+
+pub use self::attempts::network;
+use self::attempts::{Attempts, Claim};
+pub use self::visitor::Visitor;
+use crate::past::Past;
+use crate::problem::{AUTH_IS_OFF, Problem, Result};
+use crate::source::Cluster;
+
+const SESSIONS_MAX: usize = 256;
+/// A further login ends the session that this user has used least recently.
+const SESSIONS_PER_USER_MAX: usize = 8;
+const NAME_BYTES_MAX: usize = 256;
+
+#[derive(Deserialize)]
+pub struct Credentials {
+    name: String,
+    password: String,
+}
+
+pub struct Sessions {
+    /// Its client only lends its settings to those of the visitors.
+    cluster: Cluster,
+    past: Rc<Past>,
+    idle_timeout: Duration,
+    attempts: RefCell<Attempts>,
+    /// By the secret in their cookie.
+    visitors: RefCell<HashMap<String, Rc<Visitor>>>,
+}
+
+impl Sessions {
+    pub fn new(cluster: Cluster, past: Rc<Past>, idle_timeout: Duration) -> Sessions {
+        Sessions { cluster, past, idle_timeout, attempts: RefCell::default(), visitors: RefCell::default() }
+    }
+
+    /// Returns the secret of a new session.
+    pub async fn log_in(
+        &self,
+        address: IpAddr,
+        Credentials { name, password }: Credentials,
+    ) -> Result<String> {
+        let wrong = || {
+            Problem::new(
+                StatusCode::UNAUTHORIZED,
+                "The name or the password is wrong.",
+                "Check both, and try again.",
+            )
+        };
+        if name.is_empty() || name.len() > NAME_BYTES_MAX || password.is_empty() {
+            return Err(wrong());
+        }
+        let claim = Claim::new(address, &name);
+        if !self.attempts.borrow_mut().begin(&claim, Instant::now()) {
+            let problem = "Too many logins with this name have failed.";
+            return Err(Problem::new(
+                StatusCode::TOO_MANY_REQUESTS,
+                problem,
+                "Wait a minute, and try again.",
+            ));
+        }
+        let client = match self.cluster.client.log_in(&name, &password).await.map_err(Problem::from) {
+            Err(problem) if problem.is_rejection() && problem.problem != AUTH_IS_OFF => return Err(wrong()),
+            result => {
+                self.attempts.borrow_mut().excuse(&claim);
+                result?
+            }
+        };
+
+        let sibling = self.make_room(&name)?;
+        let flags = vec![format!("--user={}", revert::shell_word(name.as_bytes()))];
+        let cluster = Cluster { client, user: Some(name), is_visitor: true, flags, ..self.cluster.clone() };
+        let visitor = Visitor::new(cluster, Rc::clone(&self.past), self.idle_timeout, sibling.as_deref());
+        let secret = format!("{:032x}", rand::random::<u128>());
+        self.visitors.borrow_mut().insert(secret.clone(), Rc::new(visitor));
+        Ok(secret)
+    }
+
+    /// Makes room for one more session of a user, and returns any earlier one.
+    fn make_room(&self, name: &str) -> Result<Option<Rc<Visitor>>> {
+        let mut own =
+            Vec::from_iter(self.visitors.borrow().values().filter(|other| other.name == name).cloned());
+        own.retain(|visitor| !visitor.has_ended());
+        own.sort_by_key(|visitor| visitor.last_use());
+        if own.len() >= SESSIONS_PER_USER_MAX {
+            own[0].end();
+        }
+        self.forget_ended();
+        if self.visitors.borrow().len() >= SESSIONS_MAX {
+            let advice = "Try again when others have logged out, or run a second console.";
+            return Err(Problem::new(
+                StatusCode::TOO_MANY_REQUESTS,
+                "The console has too many sessions.",
+                advice,
+            ));
+        }
+        Ok(own.pop())
+    }
+
+    /// Returns the visitor whose cookie has this secret.
+    pub fn find(&self, secret: &str) -> Option<Rc<Visitor>> {
+        self.visitors.borrow().get(secret).filter(|visitor| !visitor.has_ended()).cloned()
+    }
+
+    /// Drops the sessions that have ended, and with them their passwords.
+    pub fn forget_ended(&self) {
+        self.visitors.borrow_mut().retain(|_, visitor| !visitor.has_ended());
+    }
+}

@@ -1,0 +1,137 @@
+// The buttons and dialogs that copy, rename and upload keys.
+import type { JSX } from "preact";
+import { useState } from "preact/hooks";
+import type { Problem } from "../../api";
+import { toBase64 } from "../../lib/content";
+import { size } from "../../lib/format";
+import { useCall } from "../../lib/hooks";
+import { link } from "../../lib/route";
+import { mayChange, mayChangeBelow, mayRead, type Session, type Target } from "../../lib/session";
+import { Checkbox, Field, Prose } from "../../parts/basics";
+import { Notice } from "../../parts/notice";
+import { PlanDialog } from "./plan";
+
+/** In Base64, this is within the server's limit for a request. */
+const FILE_BYTES_MAX = 12_000_000;
+
+interface Props {
+  target: Target;
+  /** Without it, only a dialog that is open stays, as it must while its rename removes the key. */
+  exists?: boolean;
+  session: Session;
+  refresh: () => void;
+}
+
+export function TransferActions({ target, exists = true, session, refresh }: Props): JSX.Element {
+  const [verb, setVerb] = useState<"Copy" | "Rename">();
+  const close = (written?: string): void => {
+    setVerb(undefined);
+    refresh();
+    if (written && verb === "Rename")
+      location.assign(link("keys", { [target.isPrefix ? "folder" : "key"]: written }));
+  };
+  return (
+    <>
+      {exists && mayRead(session, target) && mayChangeBelow(session, "") && (
+        <button onClick={() => setVerb("Copy")}>Copy to</button>
+      )}
+      {exists && mayChange(session, target) && <button onClick={() => setVerb("Rename")}>Rename</button>}
+      {verb && <Transfer verb={verb} target={target} onClose={close} />}
+    </>
+  );
+}
+
+function Transfer({
+  verb,
+  target: { key: from, isPrefix: isFolder },
+  onClose,
+}: {
+  verb: string;
+  target: Target;
+  /** Gets the new name if the plan was confirmed. */
+  onClose: (written?: string) => void;
+}): JSX.Element {
+  const [name, setName] = useState(from);
+  const [overwrite, setOverwrite] = useState(false);
+  const [isSubmitted, setSubmitted] = useState(false);
+  const to = isFolder && !name.endsWith("/") ? `${name}/` : name;
+  const request = { from, to, isFolder, isRename: verb === "Rename", overwrite };
+  const preview = useCall("transfer", isSubmitted ? request : null);
+  const submit = (event: Event): void => {
+    event.preventDefault();
+    if (isSubmitted) preview.retry();
+    setSubmitted(true);
+  };
+  const type = (text: string): void => {
+    setName(text);
+    setSubmitted(false);
+  };
+  return (
+    <PlanDialog
+      title={`${verb} this ${isFolder ? "folder" : "key"}`}
+      subject={from}
+      verb={verb}
+      preview={isSubmitted ? preview : undefined}
+      onClose={(hasRun) => onClose(hasRun ? to : undefined)}
+    >
+      <form class="inline" onSubmit={submit}>
+        <Field label="New name" value={name} set={type} />
+        <button>Preview</button>
+      </form>
+      <Overwrite isOn={overwrite} set={setOverwrite} />
+    </PlanDialog>
+  );
+}
+
+function Overwrite(props: { isOn: boolean; set: (isOn: boolean) => void }): JSX.Element {
+  return (
+    <div class="options">
+      <Checkbox {...props}>Overwrite keys that exist with other contents</Checkbox>
+    </div>
+  );
+}
+
+export function Upload({ onClose }: { onClose: () => void }): JSX.Element {
+  const [chosen, setChosen] = useState<{ file?: string; problem?: Problem }>({});
+  const [overwrite, setOverwrite] = useState(false);
+  const { file, problem } = chosen;
+  const preview = useCall("upload", file === undefined ? null : { file, overwrite });
+  const choose = async (input: HTMLInputElement): Promise<void> => {
+    const picked = input.files?.[0];
+    setChosen({});
+    const result = picked && (await read(picked));
+    // A small file can overtake a large one that was chosen before it.
+    if (result && picked === input.files?.[0]) setChosen(result);
+  };
+  return (
+    <PlanDialog
+      title="Upload keys"
+      verb="Write"
+      preview={file === undefined ? undefined : preview}
+      onClose={onClose}
+    >
+      <p class="muted">
+        <Prose text="Choose a file from “Download”, `etcdctl export` or `etcdctl get -w json`. The keys keep the names that they have in it." />
+      </p>
+      <input type="file" aria-label="File" onChange={(event) => void choose(event.currentTarget)} />
+      <Overwrite isOn={overwrite} set={setOverwrite} />
+      {problem && <Notice problem={problem} />}
+    </PlanDialog>
+  );
+}
+
+async function read(file: File): Promise<{ file?: string; problem?: Problem }> {
+  if (file.size > FILE_BYTES_MAX) {
+    return {
+      problem: {
+        problem: `The file has more than ${size(FILE_BYTES_MAX)}.`,
+        advice: "Use `etcdctl import`.",
+      },
+    };
+  }
+  try {
+    return { file: toBase64(new Uint8Array(await file.arrayBuffer())) };
+  } catch {
+    return { problem: { problem: "The browser cannot read the file.", advice: "Choose it again." } };
+  }
+}

@@ -1,0 +1,272 @@
+// A shared console that holds root's certificate and a backup.
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { readFileSync } from "node:fs";
+import { request } from "node:https";
+import { createInterface } from "node:readline";
+import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import {
+  CLUSTER,
+  ctl,
+  ctlAll,
+  eventually,
+  grant,
+  put,
+  scenario,
+  serve,
+  settings,
+  stored,
+} from "./harness.js";
+
+const SHARED = [
+  ...CLUSTER,
+  "--login",
+  "--allow-writes",
+  "--allow-admin",
+  `--tls-cert-file=${settings.server.cert}`,
+  `--tls-key-file=${settings.server.key}`,
+  `--backup-url=file://${settings.backup}/backup`,
+  `--backup-key-file=${settings.backup}/key`,
+  "--since=2001-01-01",
+];
+const ca = readFileSync(settings.server.ca);
+
+/** Returns the status, the headers, and an iterator over the messages. */
+async function post(url, name, body, headers = {}) {
+  const sent = request(`${url}api/${name}`, { method: "POST", headers, ca, agent: false }).end(
+    JSON.stringify(body),
+  );
+  const [response] = await once(sent, "response");
+  const lines = createInterface(response)[Symbol.asyncIterator]();
+  const next = async () => JSON.parse((await lines.next()).value ?? "null");
+  return { status: response.statusCode, headers: response.headers, next, close: () => response.destroy() };
+}
+
+/** Returns the status and the first message, as text. */
+async function ask(...args) {
+  const response = await post(...args);
+  const message = await response.next();
+  response.close();
+  return `${response.status} ${JSON.stringify(message)}`;
+}
+
+async function logIn(url, name, password = "pw") {
+  const { status, headers } = await post(url, "login", { name, password });
+  assert.equal(status, 200);
+  assert.match(headers["set-cookie"][0], /^__Host-.*; Path=\/; HttpOnly; SameSite=Strict; Secure$/);
+  return { cookie: headers["set-cookie"][0].split(";")[0] };
+}
+
+/** Returns the problem that ends a stream, and fails if an event comes before it. */
+async function ending(stream) {
+  for (;;) {
+    const message = await stream.next();
+    if (message.problem) return message;
+    assert.deepEqual(message.events, []);
+  }
+}
+
+const addUser = (name) => ctlAll(`user add ${name}:pw`, `user grant-role ${name} team`);
+
+test("nobody gets in without authentication in the cluster", async (t) => {
+  const { url } = await serve(t, SHARED);
+  ctlAll("user add root:pw", "role add root", "user grant-role root root");
+  assert.match(await ask(url, "login", { name: "root", password: "pw" }), /^401 .*Authentication is off/);
+
+  ctlAll("role add team", "role grant-permission team readwrite /team/ --prefix", "auth enable");
+  // The key "a" is also in the backup.
+  ctl("role", "grant-permission", "team", "read", "a");
+  addUser("ann");
+  for (const [name, password] of [
+    ["", ""],
+    ["root", ""],
+    ["", "pw"],
+    ["root", "wrong"],
+    ["nobody", "pw"],
+  ]) {
+    assert.match(await ask(url, "login", { name, password }), /^401 .*name or the password is wrong/);
+  }
+});
+
+test("each route needs a live session and the own origin, and gives a visitor no more than their user", async (t) => {
+  const revision = put("/secret/key", "hidden");
+  const lease = grant(600);
+  put("/team/key", "v");
+  const [DENIED, ROOT, NO_BACKUP] = [/no permission/, /Only the role root/, /needs a continuous backup/];
+  const secret = { key: "/secret/key", prefix: "/secret/" };
+  const step = { action: "revokeLease", id: lease };
+  const routes = {
+    session: [{}, /^200 .*"hasBackup":false.*"user":"ann"|^200 .*"user":"ann".*"hasBackup":false/],
+    rights: [{}, /"isRoot":false/],
+    overview: [{}, ROOT],
+    compare: [{}, ROOT],
+    load: [{}, ROOT],
+    quotas: [{}, ROOT],
+    keys: [secret, DENIED],
+    value: [secret, DENIED],
+    revision: [secret, DENIED],
+    history: [secret, DENIED],
+    moment: [{ time: "1s ago" }, NO_BACKUP],
+    groups: [{ prefix: "/team/", fromBackup: true }, NO_BACKUP],
+    versions: [{ key: "a" }, NO_BACKUP],
+    preview: [{ ...secret, isPrefix: false, revision }, DENIED],
+    upload: [{ file: btoa(ctl("export", "/secret/")), overwrite: true }, DENIED],
+    transfer: [{ from: "/secret/", to: "/team/", isFolder: true, isRename: true, overwrite: true }, DENIED],
+    apply: [{ plan: 0 }, /has been used or replaced/],
+    write: [{ ...secret, revision, change: "delete" }, DENIED],
+    countFolder: [secret, DENIED],
+    deleteFolder: [{ ...secret, revision, count: 1 }, DENIED],
+    export: [secret, DENIED],
+    // Releases of etcd differ in who may ask for leases.
+    leases: [{}, /^200|no permission/],
+    lease: [{ id: lease }, /^200/],
+    access: [{}, /"isPartial":true/],
+    describeStep: [step, ROOT],
+    executeStep: [step, ROOT],
+    changes: [secret, DENIED],
+    activity: [secret, DENIED],
+    search: [{ text: "key" }, /"isRestricted":true/],
+    space: [secret, DENIED],
+  };
+  const source = readFileSync(new URL("../../src/api/mod.rs", import.meta.url), "utf8");
+  assert.deepEqual(
+    Object.keys(routes).sort(),
+    Array.from(source.matchAll(/"(\w+)" =>/g), ([, name]) => name).sort(),
+  );
+
+  const { url } = await serve(t, SHARED);
+  const { url: hasty } = await serve(t, [...SHARED, "--session-timeout=1s"]);
+  const [root, ann, expired] = [
+    await logIn(url, "root"),
+    await logIn(url, "ann"),
+    await logIn(hasty, "root"),
+  ];
+  // What root has read is now in the console.
+  const fromBackup = { key: "a", revision: 4, timeline: 1 };
+  assert.match(await ask(url, "overview", {}, root), /^200/);
+  assert.match(await ask(url, "versions", { key: "a" }, root), /^200 \[\{/);
+  assert.match(await ask(url, "value", fromBackup, root), /^200 \{/);
+  const { plan } = await (await post(url, "transfer", routes.transfer[0], root)).next();
+  routes.apply[0].plan = plan;
+  await sleep(1100);
+
+  for (const [name, [body, expected]] of Object.entries(routes)) {
+    assert.match(await ask(url, name, body), /^401 .*"needsLogin":true/, name);
+    assert.match(await ask(hasty, name, body, expired), /^401 .*"needsLogin":true/, name);
+    const answer = await ask(url, name, body, ann);
+    assert.match(answer, expected, name);
+    assert.doesNotMatch(answer, new RegExp(`hidden|${btoa("hidden")}|^200.*"/secret`), name);
+  }
+  for (const name of [...Object.keys(routes), "login", "logout"]) {
+    for (const foreign of [{ origin: "https://example.com" }, { "sec-fetch-site": "same-site" }]) {
+      assert.match(
+        await ask(url, name, routes[name]?.[0] ?? {}, { ...root, ...foreign }),
+        /^403 .*another site/,
+        name,
+      );
+    }
+  }
+  assert.match(await ask(url, "value", fromBackup, ann), NO_BACKUP);
+  assert.equal(stored("/secret/key"), "hidden");
+  assert.match(ctl("lease", "list"), new RegExp(lease));
+});
+
+test("sessions and watches end when the cluster no longer accepts their user", async (t) => {
+  const { url } = await serve(t, SHARED);
+  const watch = async (session) => {
+    const stream = await post(url, "changes", { prefix: "/team/" }, session);
+    assert.deepEqual((await stream.next()).events, []);
+    return stream;
+  };
+
+  // Go etcd drops only one token of a user whose password changes.
+  addUser("bob");
+  const sessions = [await logIn(url, "bob"), await logIn(url, "bob")];
+  const streams = await Promise.all(sessions.map(watch));
+  ctl("user", "delete", "bob");
+  ctl("user", "add", "bob:other");
+  ctl("user", "grant-role", "bob", "team");
+  for (const stream of streams) assert((await ending(stream)).problem);
+  for (const session of sessions)
+    await eventually(async () => assert.match(await ask(url, "session", {}, session), /^401/));
+
+  addUser("eve");
+  const eve = await logIn(url, "eve");
+  const revoked = await watch(eve);
+  ctl("user", "revoke-role", "eve", "team");
+  put("/team/later", "v");
+  assert((await ending(revoked)).problem);
+  ctl("user", "grant-role", "eve", "root");
+  assert.match(await ask(url, "overview", {}, eve), /^200/);
+  ctl("user", "revoke-role", "eve", "root");
+  assert.match(await ask(url, "overview", {}, eve), /^401 .*lost the role root/);
+
+  const ann = await logIn(url, "ann");
+  const loggedOut = await watch(ann);
+  await ask(url, "logout", {}, ann);
+  assert((await ending(loggedOut)).needsLogin);
+  assert.match(await ask(url, "session", {}, ann), /^401/);
+
+  const stays = await logIn(url, "ann");
+  ctl("auth", "disable");
+  assert.match(await ask(url, "value", { key: "/secret/key" }, stays), /^401 .*Authentication is off/);
+  ctl("auth", "enable");
+  assert.match(await ask(url, "session", {}, stays), /^401/);
+});
+
+test("one visitor's failures and sessions do not lock out others", async (t) => {
+  const { url } = await serve(t, [...SHARED, "--behind-tls-proxy"]);
+  const attempt = (name, password, address) =>
+    ask(url, "login", { name, password }, { "x-forwarded-for": address });
+  for (let n = 0; n < 5; n++) assert.match(await attempt("ann", "guess", `192.0.2.${n}, 192.0.2.9`), /^401/);
+  assert.match(await attempt("ann", "pw", "192.0.2.9"), /^429 .*Wait a minute/);
+  assert.match(await attempt("ann", "pw", "192.0.2.10"), /^200/);
+  assert.match(await attempt("root", "pw", "192.0.2.9"), /^200/);
+
+  const [root, first] = [await logIn(url, "root"), await logIn(url, "ann")];
+  for (let n = 0; n < 8; n++) await logIn(url, "ann");
+  assert.match(await ask(url, "session", {}, first), /^401/);
+  assert.match(await ask(url, "session", {}, root), /^200/);
+});
+
+scenario("visitors log in as themselves, and keep an edit through a new login", async (tab) => {
+  const logInAs = async (name, password) => {
+    await tab.find("textbox", "User").fill(name);
+    await tab.page.getByLabel("Password").fill(password);
+    await tab.click("button", "Log in");
+  };
+  await tab.open("keys?key=/team/key", SHARED);
+  await logInAs("ann", "wrong");
+  await tab.shows("The name or the password is wrong");
+  await tab.audit();
+  await logInAs("ann", "pw");
+  await tab.lists(".code", ["v"]);
+  await tab.lists("header nav a", ["Keys", "Space", "Leases", "Access"]);
+  await tab.audit();
+  assert.deepEqual(
+    await tab.page.evaluate(() => [document.cookie, localStorage.length, sessionStorage.length]),
+    ["", 0, 0],
+  );
+
+  await tab.click("button", "Edit");
+  await tab.page.locator(".cm-content:focus").waitFor();
+  await tab.page.keyboard.type("my ");
+  await tab.page.context().clearCookies();
+  await logInAs("ann", "pw");
+  await tab.lists("dialog.login", []);
+  await tab.confirm("Review");
+  await tab.confirm("Write");
+  await tab.lists(".code", ["my v"]);
+
+  const [other] = await Promise.all([
+    tab.page.waitForEvent("popup"),
+    tab.page.evaluate(() => void open("#/access")),
+  ]);
+  await other.getByText("Only your own user").waitFor();
+  await tab.click("button", "Log out");
+  await other.getByText("The session has ended").waitFor();
+  await other.close();
+  await logInAs("root", "pw");
+  await tab.shows("1 of 1 member responding");
+});

@@ -1,0 +1,135 @@
+// Uploads, copies and renames, and an editor beside other writers.
+import assert from "node:assert/strict";
+import { CLUSTER, ctl, grant, numbered, object, put, putAll, scenario, stored } from "./harness.js";
+
+const WRITABLE = [...CLUSTER, "--allow-writes"];
+const PREVIEW = "[aria-label=Preview] > div";
+const OUTCOME = "[aria-label=Outcome] > div";
+const OVERWRITE = "Overwrite keys that exist with other contents";
+
+const keys = (prefix) => ctl("get", prefix, "--prefix", "--keys-only").split("\n").filter(Boolean);
+const keysOfLease = (lease) =>
+  /attached keys\(\[(.*)\]\)/
+    .exec(ctl("lease", "timetolive", lease, "--keys"))[1]
+    .split(" ")
+    .sort();
+
+async function preview(tab, name) {
+  await tab.find("textbox", "New name").fill(name);
+  await tab.confirm("Preview");
+}
+
+scenario("an upload shows what it creates and overwrites", async (tab) => {
+  putAll(["/u/new", "/u/other", "/u/same"], "file");
+  const file = ctl("export", "/u/");
+  ctl("del", "/u/new");
+  put("/u/other", "cluster");
+  await tab.open("keys?folder=/u/", WRITABLE);
+  await tab.click("button", "Upload");
+  const choose = (buffer) =>
+    tab.page.getByLabel("File").setInputFiles({ name: "u.json", mimeType: "application/json", buffer });
+  await choose(Buffer.from("a: b"));
+  await tab.shows("The file cannot be imported");
+
+  await choose(Buffer.from(`\ufeff${file.replaceAll("\n", "\r\n")}`, "utf16le"));
+  await tab.shows("1 to create, 0 to overwrite, 1 skipped, 1 unchanged.");
+  await tab.click("checkbox", OVERWRITE);
+  await tab.lists(PREVIEW, ["Create 1 key:", "/u/new", "Overwrite 1 key:", "/u/other"]);
+  await tab.audit();
+  assert.equal(stored("/u/other"), "cluster");
+  await tab.confirm("Write 2 keys");
+  await tab.lists(OUTCOME, ["Wrote 2 keys."]);
+  assert.equal(ctl("export", "/u/"), file);
+});
+
+scenario("a rename keeps leases, and leaves alone what has changed since the preview", async (tab) => {
+  const [lease, names] = [grant(600), numbered(120, String)];
+  putAll(names.map((name) => `/r/old/${name}`));
+  put("/r/old/leased", "v", `--lease=${lease}`);
+  await tab.open("keys?folder=/r/old/", WRITABLE);
+  await tab.click("button", "Rename");
+  for (const name of ["/r/old/inner", "/r/"]) {
+    await preview(tab, name);
+    await tab.shows("The folders overlap");
+  }
+  await preview(tab, "/r/new");
+  await tab.shows("121 to create, 0 to overwrite");
+  await tab.audit();
+
+  put("/r/old/0001", "edited source");
+  put("/r/new/0002", "new destination");
+  ctl("del", "/r/old/0003");
+  await tab.confirm("Rename 121 keys");
+  await tab.shows(/Wrote 118 keys. Skip 3 keys .*changed since the preview/);
+  assert.deepEqual(keys("/r/old/"), ["/r/old/0001", "/r/old/0002"]);
+  assert.deepEqual(["/r/old/0001", "/r/new/0001", "/r/new/0002", "/r/new/0003", "/r/new/0119"].map(stored), [
+    "edited source",
+    "",
+    "new destination",
+    "",
+    "v",
+  ]);
+  assert.deepEqual(keysOfLease(lease), ["/r/new/leased"]);
+
+  // The old key exists up to the revision that creates the new one.
+  const { create_revision: revision } = JSON.parse(ctl("get", "/r/new/0119", "-w=json")).kvs[0];
+  assert.deepEqual(
+    [revision - 1, revision].map((at) => ctl("get", "/r/old/0119", `--rev=${at}`, "--print-value-only")),
+    ["v\n", ""],
+  );
+  await tab.confirm("Close");
+  await tab.lists("h2", ["Live changes below /r/new/"]);
+});
+
+scenario("a single key is copied and renamed", async (tab) => {
+  const lease = grant(600);
+  put("/c/a", "mine", `--lease=${lease}`);
+  putAll(["/c/ab", "/c/taken"]);
+  put("/registry/configmaps/a/web", object("ConfigMap", "a", "b"));
+  await tab.open("keys?key=/c/a", WRITABLE);
+  await tab.click("button", "Copy to");
+  await preview(tab, "/registry/configmaps/a/text");
+  await tab.shows("Kubernetes expects an object at this key");
+  await preview(tab, "/c/taken");
+  await tab.shows("0 to create, 0 to overwrite, 1 skipped");
+  await tab.click("checkbox", OVERWRITE);
+  await tab.confirm("Copy 1 key");
+  await tab.confirm("Close");
+
+  await tab.click("button", "Rename");
+  await preview(tab, "/c/b");
+  await tab.confirm("Rename 1 key");
+  await tab.shows("This key does not exist");
+  await tab.confirm("Close");
+  await tab.lists("h2", ["/c/b"]);
+  assert.deepEqual(keys("/c/"), ["/c/ab", "/c/b", "/c/taken"]);
+  assert.deepEqual([stored("/c/taken"), keysOfLease(lease)], ["mine", ["/c/b", "/c/taken"]]);
+});
+
+scenario("an open key follows its changes, and an edit outlasts a conflict", async (tab) => {
+  await tab.open("keys?key=/e", WRITABLE);
+  await tab.shows("This key does not exist");
+  put("/e", "one\ntwo\n");
+  await tab.lists(".code", ["one two"]);
+
+  await tab.click("button", "Edit");
+  await tab.confirm("Search");
+  await tab.find("textbox", "Find").pressSequentially("two");
+  await tab.page.keyboard.press("Enter");
+  await tab.lists(".cm-searchMatch-selected", ["two"]);
+  await tab.audit();
+  await tab.page.keyboard.press("Escape");
+  await tab.page.locator(".cm-content:focus").waitFor();
+  await tab.page.keyboard.type("mine");
+
+  put("/e", "one\ntheirs\n");
+  await tab.confirm("Review");
+  await tab.confirm("Write");
+  await tab.shows("The key has changed meanwhile");
+  await tab.lists("dialog :is(.removed, .added)", ["theirs", "mine"]);
+  await tab.audit();
+  assert.equal(stored("/e"), "one\ntheirs\n");
+  await tab.confirm("Overwrite");
+  await tab.lists(".code", ["one mine"]);
+  assert.equal(stored("/e"), "one\nmine\n");
+});
