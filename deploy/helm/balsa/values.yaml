@@ -118,6 +118,26 @@ networkPolicy:
   # Who may use the client port, as in the field "from" of a NetworkPolicy. Empty admits all.
   clientsFrom: []
 
+# A web page at NAME-console:2390, where each visitor logs in as a user of etcd. README.md shows how to reach it.
+console:
+  enabled: false
+  # Whether visitors may change the keys that their roles permit.
+  allowWrites: false
+  # Whether root may change users and roles, and revoke leases.
+  allowAdmin: false
+  # A Secret with the keys tls.crt and tls.key, which browsers see. With cert-manager, the default is NAME-console-tls.
+  tlsSecret: ""
+  # Serves plain HTTP instead, for an Ingress that provides TLS. Admit only that with visitorsFrom.
+  behindTlsProxy: false
+  # With tls.clientCertAuth: a Secret like tlsSecret, with the same default, for a client certificate that names no user.
+  clientSecret: ""
+  # Who may connect, as in the field "from" of a NetworkPolicy. Empty admits all.
+  visitorsFrom: []
+  # The default requests 10m of a CPU and 64Mi.
+  resources: {}
+  # Further flags of `etcdctl console`.
+  extraArgs: []
+
 # Both need the Prometheus Operator.
 metrics:
   podMonitor:

@@ -24,6 +24,23 @@
   {{- end }}
 {{- end }}
 
+{{- if (.Values.console).enabled }}
+  {{- if and .Values.console.visitorsFrom (not .Values.networkPolicy.enabled) }}
+    {{- fail "console.visitorsFrom needs networkPolicy.enabled=true." }}
+  {{- end }}
+  {{- if and .Values.console.behindTlsProxy .Values.networkPolicy.enabled (not .Values.console.visitorsFrom) }}
+    {{- fail "With console.behindTlsProxy, the console trusts whoever connects. Admit only the proxy with console.visitorsFrom." }}
+  {{- end }}
+{{- end }}
+{{- if and (.Values.console).enabled (not .Values.tls.certManager.enabled) }}
+  {{- if not (or .Values.console.tlsSecret .Values.console.behindTlsProxy) }}
+    {{- fail "The console receives passwords, so it needs TLS. Set console.tlsSecret, or console.behindTlsProxy=true if a proxy provides TLS." }}
+  {{- end }}
+  {{- if and .Values.tls.clientCertAuth (not .Values.console.clientSecret) }}
+    {{- fail "With tls.clientCertAuth, the console needs a client certificate. Set console.clientSecret to one that names no user." }}
+  {{- end }}
+{{- end }}
+
 {{- with .Values.backup }}
   {{- if and .url (eq (empty .keySecret) (not .unencrypted)) }}
     {{- fail "The backup needs either backup.keySecret or backup.unencrypted=true, and not both." }}

@@ -16,6 +16,12 @@ app.kubernetes.io/name: {{ include "balsa.name" . | quote }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
+{{/* The console has another name, so that the Services and the peer port do not take it for a member. */}}
+{{- define "balsa.consoleSelectorLabels" -}}
+app.kubernetes.io/name: {{ printf "%s-console" (include "balsa.name" . | trunc 55) | quote }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
 {{- define "balsa.labels" -}}
 {{ include "balsa.selectorLabels" . }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}

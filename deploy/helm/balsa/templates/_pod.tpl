@@ -57,16 +57,7 @@ spec:
           {{- include "balsa.selectorLabels" . | nindent 10 }}
     {{- end }}
   securityContext:
-    {{- /* OpenShift assigns the ids, and rejects those of the image. */}}
-    {{- $context := .Values.podSecurityContext | default dict }}
-    {{- if .Capabilities.APIVersions.Has "security.openshift.io/v1" }}
-    {{- range $id := list "runAsUser" "runAsGroup" "fsGroup" }}
-    {{- if eq (get $context $id | int) 65532 }}
-    {{- $context = omit $context $id }}
-    {{- end }}
-    {{- end }}
-    {{- end }}
-    {{- toYaml $context | nindent 4 }}
+    {{- include "balsa.podSecurityContext" . | nindent 4 }}
   {{- with .Values.extraInitContainers }}
   initContainers:
     {{- toYaml . | nindent 4 }}
@@ -124,4 +115,17 @@ spec:
     {{- with .Values.extraVolumes }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
+{{- end }}
+
+{{/* OpenShift assigns the ids, and rejects those of the image. */}}
+{{- define "balsa.podSecurityContext" -}}
+{{- $context := .Values.podSecurityContext | default dict }}
+{{- if .Capabilities.APIVersions.Has "security.openshift.io/v1" }}
+  {{- range $id := list "runAsUser" "runAsGroup" "fsGroup" }}
+    {{- if eq (get $context $id | int) 65532 }}
+      {{- $context = omit $context $id }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- toYaml $context }}
 {{- end }}

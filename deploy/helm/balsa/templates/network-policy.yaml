@@ -23,6 +23,11 @@ spec:
       {{- with .Values.networkPolicy.clientsFrom }}
       from:
         {{- toYaml . | nindent 8 }}
+        {{- if ($.Values.console).enabled }}
+        - podSelector:
+            matchLabels:
+              {{- include "balsa.consoleSelectorLabels" $ | nindent 14 }}
+        {{- end }}
       {{- end }}
     # The metrics port serves no keys or values.
     - ports:
