@@ -94,24 +94,8 @@ fn run(flags: &Flags, args: &[Bytes]) -> std::result::Result<(), Failure> {
 
 fn init(flags: &Flags, dir: &Path, members: &[Bytes]) -> Result<()> {
     let mut folder = Folder::new(dir)?;
-    let stored = folder
-        .read(PLAN_FILE)?
-        .map(|text| serde_json::from_str(text.trim_start_matches('\u{feff}')))
-        .transpose();
-    let stored: Option<Plan> =
-        stored.map_err(|error| format!("{PLAN_FILE}: {error}; correct it, or restore it from a copy"))?;
-    if stored.is_none() && ["ca/ca.key", "admin/root.key"].iter().any(|key| dir.join(key).exists()) {
-        return Err(format!("the directory has keys, but no {PLAN_FILE}; put it back, or name a new directory for a new cluster").into());
-    }
+    let stored = read_plan(&mut folder, dir, flags)?;
     let adopts = !flags.text("adopt").is_empty();
-    if adopts && stored.is_some() {
-        return Err(
-            "--adopt needs a new directory; to replace the CAs of this one, use --new-ca=trust".into()
-        );
-    }
-    if !flags.text("new-ca").is_empty() && stored.is_none() {
-        return Err("--new-ca needs the directory of the cluster; if that is lost, use --adopt".into());
-    }
     let mut before = stored.unwrap_or_else(Plan::new);
     let forgotten = flags.list("forget");
     forgotten.iter().filter(|name| *name != ADMIN).try_for_each(|name| before.forget(name, dir))?;
@@ -134,6 +118,53 @@ fn init(flags: &Flags, dir: &Path, members: &[Bytes]) -> Result<()> {
     let is_new = before.members.is_empty();
     let clients = Authority::open(&mut folder, "ca", is_new, validity)?;
     let peers = Authority::open(&mut folder, "peer-ca", is_new, validity)?;
+    write_members(&mut folder, &before, &plan, [&clients, &peers], validity)?;
+    let is_admin_new = is_new || forgotten.iter().any(|name| name == ADMIN);
+    write_users(&mut folder, &before, &plan, &clients, is_admin_new, validity)?;
+
+    rotation::finish(&mut folder, &mut plan)?;
+    // This file is the last, so that it lists nobody whose key is missing.
+    folder.set(PLAN_FILE, serde_json::to_string_pretty(&plan)? + "\n")?;
+    let changed = folder.write()?;
+    let report = match step {
+        Some(step) => texts::rotation_report(dir, step),
+        None if adopts => texts::adoption_report(dir, &plan),
+        None => texts::report(dir, &changed, &before, &plan),
+    };
+    print!("{report}");
+    Ok(())
+}
+
+/// Returns the plan of an earlier run, or `None` for a new directory. Fails if the flags need the other.
+fn read_plan(folder: &mut Folder, dir: &Path, flags: &Flags) -> Result<Option<Plan>> {
+    let stored = folder
+        .read(PLAN_FILE)?
+        .map(|text| serde_json::from_str(text.trim_start_matches('\u{feff}')))
+        .transpose();
+    let stored: Option<Plan> =
+        stored.map_err(|error| format!("{PLAN_FILE}: {error}; correct it, or restore it from a copy"))?;
+    if stored.is_none() && ["ca/ca.key", "admin/root.key"].iter().any(|key| dir.join(key).exists()) {
+        return Err(format!("the directory has keys, but no {PLAN_FILE}; put it back, or name a new directory for a new cluster").into());
+    }
+    if !flags.text("adopt").is_empty() && stored.is_some() {
+        return Err(
+            "--adopt needs a new directory; to replace the CAs of this one, use --new-ca=trust".into()
+        );
+    }
+    if !flags.text("new-ca").is_empty() && stored.is_none() {
+        return Err("--new-ca needs the directory of the cluster; if that is lost, use --adopt".into());
+    }
+    Ok(stored)
+}
+
+/// Gives each member its certificates, its settings and the key of the backup.
+fn write_members(
+    folder: &mut Folder,
+    before: &Plan,
+    plan: &Plan,
+    [clients, peers]: [&Authority; 2],
+    validity: Validity,
+) -> Result<()> {
     let new_key = || Ok(backup::Keys::format(rand::rngs::OsRng.unwrap_err().random()).1);
     let backup_key = plan
         .backup_url
@@ -145,52 +176,44 @@ fn init(flags: &Flags, dir: &Path, members: &[Bytes]) -> Result<()> {
     }
     for member in &plan.members {
         let (name, is_new) = (&member.name, before.member(&member.name).is_none());
-        for (authority, role) in [(&clients, "server"), (&peers, "peer")] {
+        for (authority, role) in [(clients, "server"), (peers, "peer")] {
             let renews = validity.renews || before.member(name) != Some(member);
             let subject = (Subject::Name(&format!("{name}-{role}")), member.certified_addresses());
-            authority.issue(&mut folder, [name, role], subject, is_new, Validity { renews, ..validity })?;
+            authority.issue(folder, [name, role], subject, is_new, Validity { renews, ..validity })?;
         }
         let path = format!("{name}/etcd.conf.yml");
         let mut config = folder
             .read(&path)?
             .filter(|text| !text.trim().is_empty())
-            .unwrap_or_else(|| texts::config(&plan, member));
+            .unwrap_or_else(|| texts::config(plan, member));
         if let Some((url, key)) = plan.backup_url.as_ref().zip(backup_key.as_ref()) {
             folder.key(&format!("{name}/backup.key"), true, || Ok(key.clone()))?;
             config += &texts::missing_backup_lines(&config, url);
         }
-        config += texts::missing_growth_lines(&config, &plan);
+        config += texts::missing_growth_lines(&config, plan);
         folder.set(&path, config)?;
     }
+    Ok(())
+}
+
+/// Gives the administrator and each client their certificates and their `env`.
+fn write_users(
+    folder: &mut Folder,
+    before: &Plan,
+    plan: &Plan,
+    clients: &Authority,
+    is_admin_new: bool,
+    validity: Validity,
+) -> Result<()> {
     let users =
         plan.clients.iter().map(|name| (format!("clients/{name}"), &**name, !before.clients.contains(name)));
-    for (place, name, is_new) in
-        [("admin".to_owned(), ADMIN, is_new || forgotten.iter().any(|name| name == ADMIN))]
-            .into_iter()
-            .chain(users)
-    {
-        clients.issue(&mut folder, [&place, name], (Subject::Name(name), Vec::new()), is_new, validity)?;
+    for (place, name, is_new) in [("admin".to_owned(), ADMIN, is_admin_new)].into_iter().chain(users) {
+        clients.issue(folder, [&place, name], (Subject::Name(name), Vec::new()), is_new, validity)?;
         if name != ADMIN {
             let file = format!("{name}-http");
-            clients.issue(
-                &mut folder,
-                [&place, &file],
-                (Subject::Unit(&file), Vec::new()),
-                true,
-                validity,
-            )?;
+            clients.issue(folder, [&place, &file], (Subject::Unit(&file), Vec::new()), true, validity)?;
         }
-        folder.set(&format!("{place}/env"), texts::env(&plan, &folder.path(&place), name))?;
+        folder.set(&format!("{place}/env"), texts::env(plan, &folder.path(&place), name))?;
     }
-    rotation::finish(&mut folder, &mut plan)?;
-    // This file is the last, so that it lists nobody whose key is missing.
-    folder.set(PLAN_FILE, serde_json::to_string_pretty(&plan)? + "\n")?;
-    let changed = folder.write()?;
-    let report = match step {
-        Some(step) => texts::rotation_report(dir, step),
-        None if adopts => texts::adoption_report(dir, &plan),
-        None => texts::report(dir, &changed, &before, &plan),
-    };
-    print!("{report}");
     Ok(())
 }

@@ -66,13 +66,7 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
         return Err(Failure::args("salvage requires the damaged data directory or snapshot"));
     };
     let is_json = wants_json(flags)?;
-    let has_target = flags.changed("data-dir") || flags.changed("wal-dir");
-    if flags.is_on("in-place") && has_target {
-        return Err(Failure::args(
-            "--in-place creates no directory; leave out --data-dir and --wal-dir, and name the log with --old-wal-dir",
-        ));
-    }
-    let is_in_place = flags.is_on("in-place") || args.is_empty() && !has_target;
+    let is_in_place = is_in_place(flags, args)?;
     let exchange = is_in_place.then(|| Exchange::open(&old, flags.text("old-wal-dir"))).transpose()?;
     if let Some(exchange) = &exchange
         && exchange.resume(flags)?
@@ -81,14 +75,7 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     }
     let ((mut input, _lock), mut options) =
         (super::open(&old, flags.text("old-wal-dir"))?, options(old.clone(), flags)?);
-    if flags.is_on("mark-compacted") && options.revision_bump == 0 {
-        return Err(Failure::args("--mark-compacted needs --bump-revision"));
-    }
-    if flags.changed("old-wal-dir") && options.wal_dir.is_none() && !is_in_place && !flags.is_on("dry-run") {
-        return Err(Failure::args(
-            "the member must not start with its old log; add --wal-dir with a new directory",
-        ));
-    }
+    check_options(flags, &options, is_in_place)?;
     input.snapshot = flags.changed("snapshot").then(|| flags.text("snapshot").into());
     input.drops_lost_auth = flags.is_on("without-auth");
     let evidence = Evidence::read_any(input.clone()).map_err(failure)?;
@@ -99,28 +86,14 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
         evidence.check_has_data().map_err(failure)?;
     }
     if flags.is_on("dry-run") {
-        let dir = work::temporary_dir(&std::env::temp_dir())?;
-        print(&copies.salvage(&dir.path().join("db"), |_| Ok(())).map_err(failure)?, is_json);
-        if old.is_dir() {
-            eprintln!(
-                "If no other copy is newer or has more keys, run the command again with --in-place instead of --dry-run."
-            );
-        }
-        return Ok(());
+        return dry_run(&copies, &old, is_json);
     }
+
     choose_identity(&evidence, flags, settings.get("name"), is_in_place, &mut options)?;
     let (members, own, lost) = (evidence.members(), evidence.member().map(|own| own.id), flags.list("lost"));
     let is_guarded = is_in_place || options.identity.is_some();
-    if let Some(backup) = copies.newer_backup().filter(|_| is_guarded) {
-        backup.refuse_growth(flags)?;
-    }
-    if is_guarded && members.list.len() > 1 {
-        // A script has to answer with --accept-loss, which such a result always needs.
-        eprintln!("If the other members are merely unreachable, the result becomes a second cluster.");
-        if is_in_place && flags.is_on("accept-loss") && !flags.is_on("yes") && std::io::stdin().is_terminal()
-        {
-            others::confirm_loss(&members, own, &lost)?;
-        }
+    if is_guarded {
+        guard_against_running_members(flags, &copies, is_in_place)?;
     }
     let check_members = |later: &store::Members| match is_guarded {
         true => others::refuse_later_members(later, &members, own, &lost),
@@ -156,6 +129,65 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     if let Ok(owner) = old.join("member").metadata() {
         options.wal_dir.iter().chain([&options.data_dir]).try_for_each(|dir| inherit_owner(dir, &owner))?;
     }
+    print_next_steps(&options)
+}
+
+/// Without a source and a target, the directory of the member's settings is salvaged in place.
+fn is_in_place(flags: &Flags, args: &[Bytes]) -> Result<bool, Failure> {
+    let has_target = flags.changed("data-dir") || flags.changed("wal-dir");
+    if flags.is_on("in-place") && has_target {
+        return Err(Failure::args(
+            "--in-place creates no directory; leave out --data-dir and --wal-dir, and name the log with --old-wal-dir",
+        ));
+    }
+    Ok(flags.is_on("in-place") || args.is_empty() && !has_target)
+}
+
+fn check_options(flags: &Flags, options: &restore::Options, is_in_place: bool) -> Result<(), Failure> {
+    if flags.is_on("mark-compacted") && options.revision_bump == 0 {
+        return Err(Failure::args("--mark-compacted needs --bump-revision"));
+    }
+    if flags.changed("old-wal-dir") && options.wal_dir.is_none() && !is_in_place && !flags.is_on("dry-run") {
+        return Err(Failure::args(
+            "the member must not start with its old log; add --wal-dir with a new directory",
+        ));
+    }
+    Ok(())
+}
+
+fn dry_run(copies: &Copies<'_>, old: &Path, is_json: bool) -> Result<(), Failure> {
+    let dir = work::temporary_dir(&std::env::temp_dir())?;
+    print(&copies.salvage(&dir.path().join("db"), |_| Ok(())).map_err(failure)?, is_json);
+    if old.is_dir() {
+        eprintln!(
+            "If no other copy is newer or has more keys, run the command again with --in-place instead of --dry-run."
+        );
+    }
+    Ok(())
+}
+
+/// A result that keeps the identity of its member becomes a second cluster if the others still run.
+fn guard_against_running_members(
+    flags: &Flags,
+    copies: &Copies<'_>,
+    is_in_place: bool,
+) -> Result<(), Failure> {
+    if let Some(backup) = copies.newer_backup() {
+        backup.refuse_growth(flags)?;
+    }
+    let members = copies.evidence.members();
+    if members.list.len() > 1 {
+        // A script has to answer with --accept-loss, which such a result always needs.
+        eprintln!("If the other members are merely unreachable, the result becomes a second cluster.");
+        if is_in_place && flags.is_on("accept-loss") && !flags.is_on("yes") && std::io::stdin().is_terminal()
+        {
+            others::confirm_loss(&members, copies.evidence.member().map(|own| own.id), &flags.list("lost"))?;
+        }
+    }
+    Ok(())
+}
+
+fn print_next_steps(options: &restore::Options) -> Result<(), Failure> {
     let (member, dir) = (options.local_member()?, options.data_dir.display());
     let identity = format!("{} at {}", member.name, member.peer_urls.join(","));
     eprintln!(
