@@ -56,8 +56,8 @@ pub enum Event {
     StartFailed { finding: Option<Finding>, lacks_threads: bool },
     /// The member has stopped, because a comparison has found its database damaged.
     StoppedForRepair,
-    /// The member has stopped, because a recovery was approved.
-    StoppedForRecovery,
+    /// The member has stopped without a fault: for its caller, or for a recovery, which the next inspection finds due.
+    Stopped,
     /// The member has ended a run in good order, because it was removed or its initial check has failed.
     Rejected(Finding),
     /// An error has ended a run that had served clients for `served_ms`, perhaps while the member `is_removed`.
@@ -135,7 +135,7 @@ impl Table {
         self.observe(event);
         match event {
             Event::Unmounted => self.wait_or_exit(Some(Finding::Unmounted)),
-            Event::RecoveryDue => self.replace_files(Step::Recover),
+            Event::RecoveryDue => self.forget_repairs_before(Step::Recover),
             Event::Inspected { .. } if self.repairs.is_planned() => Step::Repair(now_ms),
             Event::Inspected { needs_copy: true } if self.may_repair() => {
                 self.repairs.plan_for_usable(now_ms);
@@ -166,7 +166,7 @@ impl Table {
 
             Event::StartFailed { finding, .. } | Event::Failed { finding, .. } => self.wait_or_exit(finding),
             Event::Rejected(finding) => self.wait_or_exit(Some(finding)),
-            Event::StoppedForRecovery | Event::Waited => Step::Inspect,
+            Event::Stopped | Event::Waited => Step::Inspect,
         }
     }
 
@@ -174,7 +174,7 @@ impl Table {
     fn observe(&mut self, event: Event) {
         let failed_after_ms = match event {
             Event::Failed { served_ms, .. } => Some(served_ms),
-            Event::StoppedForRepair | Event::StoppedForRecovery | Event::Rejected(_) => None,
+            Event::StoppedForRepair | Event::Stopped | Event::Rejected(_) => None,
             _ => return,
         };
         self.may_restart = failed_after_ms.is_some_and(|ms| !self.has_last_run_failed || ms >= SERVED_MIN_MS);
@@ -194,15 +194,15 @@ impl Table {
             return Step::Exit;
         };
         let may_restart = finding != Finding::Unmounted && std::mem::take(&mut self.may_restart);
-        self.replace_files(match finding {
+        self.forget_repairs_before(match finding {
             // The next run need not meet the same damage, and serves the rest of the data meanwhile.
             Finding::DamagedDatabase | Finding::DamagedLog if may_restart => Step::Inspect,
             _ => Step::Wait(finding),
         })
     }
 
-    /// Returns a step after which the files may be different ones, so that earlier repairs say nothing about them.
-    fn replace_files(&mut self, step: Step) -> Step {
+    /// Returns `step`, after which the files may be different ones, so that earlier repairs say nothing about them.
+    fn forget_repairs_before(&mut self, step: Step) -> Step {
         self.repairs = Repairs::default();
         step
     }
@@ -273,7 +273,7 @@ mod tests {
         let lack = Event::StartFailed { finding: None, lacks_threads: true };
         let mut table = repairing();
         assert_eq!(table.decide(0, lack), Exit);
-        table.decide(0, Event::StoppedForRecovery);
+        table.decide(0, Event::Stopped);
         assert_eq!(table.decide(0, lack), RetryStart);
     }
 }

@@ -70,7 +70,7 @@ pub use data::start::{
     StartEvent, StartedMember,
 };
 pub use data::status::{Condition, DataStatus, LogStatus, Origin};
-pub use data::verdict::{Action, Finding, OtherCluster, Purpose};
+pub use data::verdict::{Finding, OtherCluster, Purpose, Reaction};
 pub use event_queue::EventQueue;
 pub use expiry::LeasedKeys;
 pub use files::{FileJob, FileOutput, FileStep, ReadEntries, Retention, SnapshotFiles};

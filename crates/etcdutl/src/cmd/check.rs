@@ -11,7 +11,7 @@ use cli::{Flags, Format, Kind, printable};
 use disk::{Disk, OsDisk};
 use mvcc::KvReader;
 use raft::Index;
-use replica::{Action, Purpose};
+use replica::{Purpose, Reaction};
 use restore::source::Source;
 use serde::Serialize;
 use wal::Wal;
@@ -214,8 +214,8 @@ impl Report {
             false => replica::Findings::stored(&database)?,
         };
         self.notes
-            .extend(findings.calling_for(Purpose::Check, Action::Warn).map(|problem| problem.text.clone()));
-        for problem in findings.calling_for(Purpose::Check, Action::Stop) {
+            .extend(findings.calling_for(Purpose::Check, Reaction::Warn).map(|problem| problem.text.clone()));
+        for problem in findings.calling_for(Purpose::Check, Reaction::Stop) {
             // The notes describe a start.
             self.notes.clear();
             self.problem(data_dir, &problem.text);

@@ -148,7 +148,7 @@ impl<'a> Member<'a> {
             ready_at = Some(Instant::now());
             self.caller.report_ready();
         };
-        let mut stopped = Event::StoppedForRecovery;
+        let mut stopped = Event::Stopped;
         let end = runtime.run(life.run(service::services(&member), on_ready, async {
             tokio::select! {
                 () = self.caller.wait_stop() => {}
@@ -172,7 +172,7 @@ impl<'a> Member<'a> {
     async fn wait_for_threads(&self) -> Result<(), Error> {
         log::warning!(
             "failed to restart the member; retrying until the limit of processes (pids.max, ulimit -u) allows it",
-            "error" = self.problem().0
+            "error" = self.failure().unwrap_or_default().0
         );
         tokio::time::sleep(RESTART_PAUSE).await;
         Ok(())
@@ -180,7 +180,7 @@ impl<'a> Member<'a> {
 
     async fn repair(&mut self, at_ms: u64) -> Result<Event, Error> {
         let pause = Duration::from_millis(at_ms.saturating_sub(self.now_ms()));
-        let (damage, _) = self.problem();
+        let (damage, _) = self.damage();
         let repairer = self.repairer.get_or_insert_with(|| Repairer::begin(&self.current, &damage));
         tokio::time::sleep(pause).await;
 
@@ -193,7 +193,7 @@ impl<'a> Member<'a> {
     fn conclude_attempt(&mut self, next: Step) {
         self.repairer.take_if(|_| !matches!(next, Step::Repair(_)));
         let Some(error) = self.repair_error.take() else { return };
-        let (damage, finding) = self.problem();
+        let (damage, finding) = self.damage();
         match next {
             Step::Repair(_) => {
                 log::warning!(
@@ -220,7 +220,7 @@ impl<'a> Member<'a> {
     }
 
     async fn wait(&mut self, finding: Finding) -> Result<Event, Error> {
-        let (error, _) = self.problem();
+        let (error, _) = self.failure().unwrap_or_default();
         let outcome = Box::pin(wait::until_usable(&self.config, finding, &error)).await?;
         if finding != Finding::Unmounted {
             self.is_move_accepted = matches!(outcome, wait::Outcome::MoveAccepted);
@@ -228,19 +228,24 @@ impl<'a> Member<'a> {
         Ok(Event::Waited)
     }
 
-    /// Returns why the member does not serve.
-    fn problem(&self) -> (String, Option<Finding>) {
-        match &self.last_end {
-            Ok(End::Stopped) => {
-                ("a comparison has found the database damaged".into(), Some(Finding::DamagedDatabase))
-            }
+    /// Returns what a repair is for. If nothing has failed, a comparison has marked the database.
+    fn damage(&self) -> (String, Option<Finding>) {
+        let marked =
+            || ("a comparison has found the database damaged".into(), Some(Finding::DamagedDatabase));
+        self.failure().unwrap_or_else(marked)
+    }
+
+    /// Returns what has ended the last start or run, unless the member has stopped in good order.
+    fn failure(&self) -> Option<(String, Option<Finding>)> {
+        Some(match &self.last_end {
+            Ok(End::Stopped) => return None,
             Ok(End::Failed(fatal)) => (fatal.to_string(), fatal.finding()),
             Ok(end @ End::Inconsistent(_)) => {
                 (format!("{end}; keep its files, and run 'etcdctl diagnostic' at the others"), None)
             }
             Ok(end) => (end.to_string(), None),
             Err(error) => (error.to_string(), error.finding()),
-        }
+        })
     }
 }
 

@@ -53,8 +53,8 @@ use self::wait::{Obstacle, Outcome, Wait};
 /// Permissions of directories that the member creates.
 const DIR_PERMISSIONS: u32 = 0o700;
 
-/// The files of a member that has not started yet.
-struct Files {
+/// Opens or creates the files of a member that has not started yet.
+struct Opener {
     disk: Arc<dyn Disk>,
     dir: DataDir,
     waits_for_lock: bool,
@@ -73,10 +73,10 @@ pub fn data_dir(disk: &Arc<dyn Disk>, config: &Settings) -> DataDir {
     DataDir::new(database(disk, config), config.wal_path(), wal::Options::default()).with_backup_flags(flags)
 }
 
-impl Files {
+impl Opener {
     /// Describes the files, without accessing the disk. See [`engine::Host::waits_for_lock`].
-    fn new(disk: &Arc<dyn Disk>, config: &Settings, waits_for_lock: bool) -> Files {
-        Files { disk: disk.clone(), dir: data_dir(disk, config), waits_for_lock, is_move_accepted: false }
+    fn new(disk: &Arc<dyn Disk>, config: &Settings, waits_for_lock: bool) -> Opener {
+        Opener { disk: disk.clone(), dir: data_dir(disk, config), waits_for_lock, is_move_accepted: false }
     }
 
     /// Returns whether the member has been started before.
@@ -101,7 +101,7 @@ impl Files {
         emulation::follow_peers(new, config, dialer).await
     }
 
-    /// Like [`Files::first_start`], with `--auto-bootstrap`. Answers other members on `listeners` while it waits.
+    /// Like [`Opener::first_start`], with `--auto-bootstrap`. Answers other members on `listeners` while it waits.
     async fn auto_start(
         &self,
         config: &Arc<Settings>,
@@ -385,7 +385,7 @@ pub(crate) mod tests {
         joined: Option<Cluster>,
     ) -> Result<RestoredMember, Error> {
         let config = &Settings::from(config.clone());
-        let files = Files::new(disk, config, false);
+        let files = Opener::new(disk, config, false);
         prepare_dirs(disk, config)?;
         if !files.exist() {
             return files.create(config, joined);

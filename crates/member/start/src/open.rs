@@ -13,7 +13,7 @@ use futures_util::future::LocalBoxFuture;
 use logging as log;
 use settings::{Config, Settings};
 
-use crate::{Error, Files, discovery};
+use crate::{Error, Opener, discovery};
 
 /// Calls `on_bound` between the listeners and the files. Must be called inside a runtime.
 pub fn open<'a>(
@@ -34,7 +34,7 @@ pub fn open<'a>(
 
         let pinned = Arc::new(PinnedDisk::default());
         let disk: Arc<dyn Disk> = pinned.clone();
-        let files = Files { is_move_accepted, ..Files::new(&disk, &config, host.waits_for_lock) };
+        let files = Opener { is_move_accepted, ..Opener::new(&disk, &config, host.waits_for_lock) };
         let is_restart = files.exist();
         if is_restart {
             pin_directories(&pinned, &config);

@@ -8,7 +8,7 @@ use backend::bolt::raw::{RawFile, Root};
 use backend::schema::meta;
 use bytes::Bytes;
 use disk::Open;
-use replica::{Action, Finding, Findings, Purpose, Reading};
+use replica::{Finding, Findings, Purpose, Reaction, Reading};
 use restore::source::Source;
 use store::{Member, Members};
 
@@ -344,7 +344,7 @@ impl Evidence {
     /// Returns whether the member has found that its database lacks records, or differs from that of others.
     pub(crate) fn is_known_wrong(&self) -> bool {
         self.findings
-            .calling_for(Purpose::Salvage, Action::Warn)
+            .calling_for(Purpose::Salvage, Reaction::Warn)
             .any(|problem| problem.finding == Finding::Wrong)
     }
 
@@ -417,7 +417,7 @@ impl Evidence {
             doubts.push("Other members may have later writes. If a quorum of them is intact, run 'etcdctl member replace' instead.".into());
         }
         let is_proven = replayed.is_some_and(|replayed| replayed.is_proven);
-        for problem in self.findings.calling_for(Purpose::Salvage, Action::Warn) {
+        for problem in self.findings.calling_for(Purpose::Salvage, Reaction::Warn) {
             match problem.finding {
                 // The sentences above describe that damage.
                 Finding::DamagedLog => {}

@@ -1,7 +1,7 @@
 //! The rows for a member that cannot run on its files.
 
 use membership::{Data, History, List, Relation, rescue};
-use replica::Finding;
+use replica::Finding::{self, *};
 
 use super::{Action, Situation, Waiter};
 
@@ -23,34 +23,37 @@ impl Waiter {
         history: &History,
     ) -> Action {
         // A recovery removes the others and counts the entries anew, so their logs cannot be compared with its own.
-        let relation = history.compare(&situation.answers).filter(|_| finding != Finding::Removed);
+        let relation = history.compare(&situation.answers).filter(|_| finding != Removed);
         self.has_seen_conflict |= relation == Some(Relation::Conflicts);
         if self.may_have_healed(now_ms, situation, finding) {
             return Action::Restart;
         }
-        if finding == Finding::Moved && is_move_stored(situation, history) {
+        if finding == Moved && is_move_stored(situation, history) {
             return Action::AcceptMove;
         }
         let Some(list) = situation.own_list() else { return Action::Wait(situation.explain_list()) };
 
         let wait = |advice: &str| Action::Wait(format!("{}; {advice}", finding.summary()));
-        let is_salvageable = matches!(finding, Finding::DamagedDatabase | Finding::DamagedLog)
-            || finding.may_have_unique_writes();
+        let is_salvageable =
+            matches!(finding, DamagedDatabase | DamagedLog) || finding.may_have_unique_writes();
         match finding {
-            Finding::Unmounted => return wait("mount it, and the member goes on"),
-            Finding::Moved if situation.updates_peer_urls => {
+            Unmounted => return wait("mount it, and the member goes on"),
+            Moved if situation.updates_peer_urls => {
                 return wait("list its new URLs in the members file, and --update-peer-urls takes effect");
             }
-            Finding::Moved => return wait(MOVED),
-            Finding::Refused | Finding::SecondCluster => return wait(&format!("{SEE_ERROR} what to do")),
+            Moved => return wait(MOVED),
+            Refused | SecondCluster => return wait(&format!("{SEE_ERROR} what to do")),
             _ if is_salvageable && situation.has_only_copy(list) => {
                 let by_hand =
                     format!("no other member has the data, so run 'etcdutl salvage' as {SEE_ERROR}");
                 return salvage(situation, finding.summary()).unwrap_or_else(|| wait(&by_hand));
             }
-            _ if !finding.is_replaceable() => return wait(CONFLICT),
-            _ if self.has_seen_conflict || relation == Some(Relation::Behind) => return wait(CONFLICT),
-            _ => {}
+            DamagedDatabase | DamagedLog | LeaderExpectsEntries | Removed => {}
+            Conflict | Disputed | FalseMembers | OldClusterRuns | OtherHistory | OtherBeginning
+            | LostEntries | Unreadable | Wrong | UnsupportedVersion => return wait(CONFLICT),
+        }
+        if self.has_seen_conflict || relation == Some(Relation::Behind) {
+            return wait(CONFLICT);
         }
 
         let Some(id) = history.id else {
@@ -61,7 +64,7 @@ impl Waiter {
         let action = match (confirm_removal(situation, list, history, id), finding) {
             (Some(Ok(())), _) => Action::SetAside(id),
             (Some(Err(advice)), _) => return wait(advice),
-            (None, Finding::Removed) => {
+            (None, Removed) => {
                 return wait(
                     "no listed member that has a leader confirms that; start the others. If they were restored, or are not \
                      listed, give this one an empty data directory",
@@ -103,22 +106,24 @@ impl Waiter {
         let is_overdue = waited_ms >= 2 * self.hold_ms;
         // Go etcd does not report its leader.
         let has_cluster_changed = has_leader_changed || leader == 0 && is_overdue;
-        let is_contradicted = finding == Finding::LeaderExpectsEntries || finding.may_have_unique_writes();
         match finding {
-            // Any other member could become a leader whose snapshot overwrites the files.
-            _ if is_contradicted && self.has_seen_conflict => {
-                situation.own_list().is_some_and(|list| situation.has_only_copy(list))
-            }
             // Only a leader can contradict a member, and the next one may judge otherwise.
-            _ if is_contradicted => has_cluster_changed,
-            Finding::DamagedDatabase if !situation.repairs || self.has_seen_conflict => false,
+            LeaderExpectsEntries | Conflict | Disputed | FalseMembers | OldClusterRuns | OtherHistory => {
+                match self.has_seen_conflict {
+                    // Any other member could become a leader whose snapshot overwrites the files.
+                    true => situation.own_list().is_some_and(|list| situation.has_only_copy(list)),
+                    false => has_cluster_changed,
+                }
+            }
+            DamagedDatabase if !situation.repairs || self.has_seen_conflict => false,
             // A leader that can replace this member has done so before the repair is overdue.
-            Finding::DamagedDatabase => newest.is_some() && (has_leader_changed || is_overdue),
+            DamagedDatabase => newest.is_some() && (has_leader_changed || is_overdue),
             // Each start checks the files, and asks the other cluster, again.
-            Finding::Refused | Finding::SecondCluster => is_overdue,
+            Refused | SecondCluster => is_overdue,
             // A name that did not resolve may have the stored address.
-            Finding::Moved => is_overdue || situation.updates_peer_urls && is_move_listed(situation),
-            _ => false,
+            Moved => is_overdue || situation.updates_peer_urls && is_move_listed(situation),
+            DamagedLog | LostEntries | Unreadable | Wrong | UnsupportedVersion | Unmounted | Removed
+            | OtherBeginning => false,
         }
     }
 }

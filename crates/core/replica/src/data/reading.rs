@@ -8,7 +8,7 @@ use disk::Disk;
 use store::Inspection;
 use wal::LogScan;
 
-use crate::{Action, DataDir, Database, Finding, Purpose};
+use crate::{DataDir, Database, Finding, Purpose, Reaction};
 
 /// A finding about one directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,16 +35,16 @@ impl Findings {
         self.0.push(Problem { finding, text: text.into() });
     }
 
-    /// Returns the findings that call for `action`.
-    pub fn calling_for(&self, purpose: Purpose, action: Action) -> impl Iterator<Item = &Problem> {
-        self.0.iter().filter(move |problem| problem.finding.action(purpose) == action)
+    /// Returns the findings that call for `reaction`.
+    pub fn calling_for(&self, purpose: Purpose, reaction: Reaction) -> impl Iterator<Item = &Problem> {
+        self.0.iter().filter(move |problem| problem.finding.reaction(purpose) == reaction)
     }
 
     /// Returns the warnings for a purpose, or the first finding that forbids it.
     pub fn admit(&self, purpose: Purpose) -> Result<Vec<Problem>, Problem> {
-        match self.calling_for(purpose, Action::Stop).next() {
+        match self.calling_for(purpose, Reaction::Stop).next() {
             Some(problem) => Err(problem.clone()),
-            None => Ok(self.calling_for(purpose, Action::Warn).cloned().collect()),
+            None => Ok(self.calling_for(purpose, Reaction::Warn).cloned().collect()),
         }
     }
 }

@@ -87,7 +87,7 @@ pub enum Purpose {
 
 /// What a finding means for a purpose.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Action {
+pub enum Reaction {
     /// It does not matter.
     Go,
     /// Go on, and tell the operator.
@@ -118,13 +118,13 @@ impl OtherCluster {
 impl Finding {
     /// Returns what the finding means for a purpose.
     #[rustfmt::skip]
-    pub fn action(self, purpose: Purpose) -> Action {
-        use Action::{Go, Stop, Warn};
+    pub fn reaction(self, purpose: Purpose) -> Reaction {
+        use Reaction::{Go, Stop, Warn};
         let row = match self {
             //                           Serve Force Repair Backup Check Restore Recover Salvage
             // Nothing can use the database as it is. A repair replaces it, and a salvage reads what is left.
             Finding::DamagedDatabase => [Stop, Stop, Go,    Stop,  Stop, Stop,   Stop,   Go  ],
-            Finding::UnsupportedVersion => return Finding::DamagedDatabase.action(purpose),
+            Finding::UnsupportedVersion => return Finding::DamagedDatabase.reaction(purpose),
             // The member may have forgotten votes and entries, which a new database does not bring back. Tools take
             // the intact part.
             Finding::DamagedLog      => [Stop, Stop, Stop,  Stop,  Stop, Warn,   Warn,   Warn],
@@ -155,7 +155,7 @@ impl Finding {
 
     /// Returns whether a copy of another member's database may end the finding.
     pub fn is_repairable(self) -> bool {
-        self.action(Purpose::Repair) == Action::Go
+        self.reaction(Purpose::Repair) == Reaction::Go
     }
 
     /// Returns whether a new member may take the place of this one, once the leader is known to have all its writes.

@@ -192,5 +192,5 @@ fn forbids_backup(data_status: &replica::DataStatus) -> bool {
     data_status
         .findings()
         .iter()
-        .any(|finding| finding.action(replica::Purpose::Backup) == replica::Action::Stop)
+        .any(|finding| finding.reaction(replica::Purpose::Backup) == replica::Reaction::Stop)
 }

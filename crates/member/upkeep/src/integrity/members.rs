@@ -7,7 +7,7 @@ use engine::Engine;
 use engine::peer::{identity, rpc_client};
 use futures_util::future::join_all;
 use logging as log;
-use replica::{Action, Finding, Origin, OtherCluster, Purpose};
+use replica::{Finding, Origin, OtherCluster, Purpose, Reaction};
 use tokio::time::sleep;
 
 use super::Integrity;
@@ -59,7 +59,7 @@ async fn watch_unknown_peers(integrity: &Integrity) -> Finding {
                 "reason" = finding.explain(engine.database().member_name()),
                 "remote-peer-urls" = &urls
             );
-            if finding.action(Purpose::Serve) == Action::Stop {
+            if finding.reaction(Purpose::Serve) == Reaction::Stop {
                 // Without the file, the next run waits to be called.
                 let _ = engine.database().set_other_cluster_urls(&others);
                 return finding;
