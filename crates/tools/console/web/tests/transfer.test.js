@@ -1,6 +1,17 @@
 // Uploads, copies and renames, and an editor beside other writers.
 import assert from "node:assert/strict";
-import { CLUSTER, ctl, grant, numbered, object, put, putAll, scenario, stored } from "./harness.js";
+import {
+  CLUSTER,
+  ctl,
+  eventually,
+  grant,
+  numbered,
+  object,
+  put,
+  putAll,
+  scenario,
+  stored,
+} from "./harness.js";
 
 const WRITABLE = [...CLUSTER, "--allow-writes"];
 const PREVIEW = "[aria-label=Preview] > div";
@@ -105,6 +116,38 @@ scenario("a single key is copied and renamed", async (tab) => {
   assert.deepEqual(keys("/c/"), ["/c/ab", "/c/b", "/c/taken"]);
   assert.deepEqual([stored("/c/taken"), keysOfLease(lease)], ["mine", ["/c/b", "/c/taken"]]);
 });
+
+scenario(
+  "a broken connection and a proxy's refusal are explained, and going back ends no rename",
+  async (tab) => {
+    put("/p/a", "v");
+    await tab.open("keys?key=/p/a", WRITABLE);
+    await tab.click("button", "Rename");
+    const once = { times: 1 };
+    await tab.page.route(
+      "**/api/transfer",
+      (route) => route.fulfill({ status: 413, contentType: "text/html" }),
+      once,
+    );
+    await preview(tab, "/p/b");
+    await tab.shows("status 413. Raise its limit");
+
+    await tab.page.route("**/api/apply", (route) => route.fulfill({ body: '{"done":0}\n' }), once);
+    await tab.confirm("Try again");
+    await tab.confirm("Rename 1 key");
+    await tab.shows("has ended early");
+
+    const leave = async (route) => {
+      await tab.go("leases");
+      await eventually(async () => assert.match(await tab.page.evaluate(() => location.hash), /key=/));
+      await route.continue();
+    };
+    await tab.page.route("**/api/apply", leave, once);
+    await tab.confirm("Try again");
+    await tab.confirm("Rename 1 key");
+    await tab.shows("Wrote 1 key.");
+  },
+);
 
 scenario("an open key follows its changes, and an edit outlasts a conflict", async (tab) => {
   await tab.open("keys?key=/e", WRITABLE);

@@ -9,6 +9,11 @@ const STOPPED: Problem = {
   advice: "Start `etcdctl console` again, and open the address that it prints.",
 };
 
+const CUT: Problem = {
+  problem: "The connection to the console has ended early.",
+  advice: "Try again. Keys that were written stay written.",
+};
+
 /** Moves the token from the address to the storage, so that links can be bookmarked and shared without it. */
 export function takeToken(): void {
   const token = new URLSearchParams(location.search).get("token");
@@ -47,17 +52,41 @@ function parse<T>(text: string): Result<T> {
   return { problem };
 }
 
+/** Explains a response that is not the console's, which sends only JSON. */
+function ofProxy({ ok, status, headers }: Response): Problem | undefined {
+  if (ok || headers.get("content-type")?.includes("json")) return undefined;
+  return {
+    problem: `A proxy in front of the console has answered with the status ${status}.`,
+    advice:
+      status === 413
+        ? "Raise its limit for requests to 16 MB."
+        : "Check that the console runs, and try again.",
+  };
+}
+
 export async function call<N extends keyof Calls>(
   name: N,
   request: Calls[N][0],
   signal?: AbortSignal,
 ): Promise<Result<Calls[N][1]>> {
   try {
-    return parse(await (await post(name, request, signal)).text());
+    const response = await post(name, request, signal);
+    const problem = ofProxy(response);
+    return problem ? { problem } : parse(await response.text());
   } catch {
     return { problem: STOPPED };
   }
 }
+
+/** Recognizes the last message of each stream. A proxy can make a broken connection look like an orderly end. */
+const IS_LAST: { [N in keyof Streams]: (message: Streams[N]) => boolean } = {
+  changes: () => false,
+  activity: () => false,
+  apply: ({ lines }) => lines !== undefined,
+  export: ({ isDone }) => isDone,
+  space: ({ isDone }) => isDone,
+  search: ({ end }) => end !== null,
+};
 
 export async function stream<N extends keyof Streams>(
   name: N,
@@ -65,17 +94,26 @@ export async function stream<N extends keyof Streams>(
   signal: AbortSignal,
   receive: (result: Result<Streams[N]>) => void,
 ): Promise<void> {
+  let isComplete = false;
+  const receiveLine = (line: string): void => {
+    const result = parse<Streams[N]>(line);
+    isComplete = result.problem !== undefined || IS_LAST[name](result.data);
+    receive(result);
+  };
   try {
-    const { body } = await post(name, request, signal);
-    const reader = body?.pipeThrough(new TextDecoderStream()).getReader();
+    const response = await post(name, request, signal);
+    const problem = ofProxy(response);
+    if (problem) return receive({ problem });
+    const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader();
     let rest = "";
     for (let part; (part = (await reader?.read())?.value) !== undefined;) {
       signal.throwIfAborted();
       const lines = (rest + part).split("\n");
       rest = lines.pop() ?? "";
-      lines.forEach((line) => receive(parse(line)));
+      lines.forEach(receiveLine);
     }
-    if (rest) receive(parse(rest));
+    if (rest) receiveLine(rest);
+    if (!isComplete && !signal.aborted) receive({ problem: CUT });
   } catch {
     if (!signal.aborted) receive({ problem: STOPPED });
   }

@@ -9,15 +9,28 @@ export interface ViewProps {
   session: Session;
 }
 
+let isRouteFixed = false;
+
 export function useRoute(): { view: string; params: Params } {
   const [hash, setHash] = useState(location.hash);
   useLayoutEffect(() => {
-    const update = (): void => setHash(location.hash);
+    const update = ({ oldURL }: HashChangeEvent): void => {
+      if (isRouteFixed) history.pushState(null, "", oldURL);
+      else setHash(location.hash);
+    };
     addEventListener("hashchange", update);
     return () => removeEventListener("hashchange", update);
   }, []);
   const [view = "", ...query] = hash.slice(2).split("?");
   return { view, params: Object.fromEntries(new URLSearchParams(query.join("?"))) };
+}
+
+/** Takes back each change of the address, such as by the browser's back button, which would end work in a dialog. */
+export function useFixedRoute(isFixed: boolean): void {
+  useLayoutEffect(() => {
+    isRouteFixed = isFixed;
+    return () => void (isRouteFixed = false);
+  }, [isFixed]);
 }
 
 /** Returns the address of a view. Empty parameters are left out. */

@@ -57,9 +57,11 @@ interface FieldProps {
   /** Makes it a field for a password. */
   password?: "current-password" | "new-password";
   isOptional?: boolean;
+  /** Tells password managers whose password the form has. */
+  isUser?: boolean;
 }
 
-export function Field({ label, value, set, password, isOptional }: FieldProps): JSX.Element {
+export function Field({ label, value, set, password, isOptional, isUser }: FieldProps): JSX.Element {
   const common = {
     value,
     required: !isOptional,
@@ -71,7 +73,12 @@ export function Field({ label, value, set, password, isOptional }: FieldProps): 
       {password ? (
         <input {...common} type="password" autocomplete={password} />
       ) : (
-        <input {...common} spellcheck={false} autocapitalize="off" />
+        <input
+          {...common}
+          spellcheck={false}
+          autocapitalize="off"
+          autocomplete={isUser ? "username" : "off"}
+        />
       )}
     </label>
   );

@@ -132,7 +132,7 @@ function Fields({
     case "addUser":
       return (
         <>
-          <Field label="Name" value={step.user} set={(user) => setStep({ ...step, user })} />
+          <Field label="Name" isUser value={step.user} set={(user) => setStep({ ...step, user })} />
           <div class="options">
             <Checkbox isOn={!step.hasPassword} set={(isOn) => setStep({ ...step, hasPassword: !isOn })}>
               No password, for a user with a certificate
@@ -143,7 +143,7 @@ function Fields({
     case "addRole":
       return <Field label="Name" value={step.role} set={(role) => setStep({ ...step, role })} />;
     case "setPassword":
-      return <p class="data">{step.user}</p>;
+      return <input readOnly aria-label="User" autocomplete="username" value={step.user} />;
     case "grantRole":
       return (
         <>

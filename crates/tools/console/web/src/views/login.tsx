@@ -44,7 +44,7 @@ export function Login({ former, onDone }: Props): JSX.Element {
           : "Use the name and password of your etcd user."}
       </p>
       <form onSubmit={(event) => void submit(event)}>
-        <Field label="User" value={name} set={setName} />
+        <Field label="User" isUser value={name} set={setName} />
         <Field label="Password" password="current-password" value={password} set={setPassword} />
         {state.problem && <Notice problem={state.problem} />}
         <div class="actions">

@@ -4,6 +4,7 @@ import { useState } from "preact/hooks";
 import type { Preview } from "../../api";
 import { count } from "../../lib/format";
 import { type Loaded, useLeaveWarning, useStream } from "../../lib/hooks";
+import { useFixedRoute } from "../../lib/route";
 import type { Parent } from "../../parts/basics";
 import { Report } from "../../parts/code";
 import { Dialog } from "../../parts/dialog";
@@ -25,6 +26,7 @@ export function PlanDialog({ title, subject, verb, preview, onClose, children }:
   const data = preview?.data;
   const isBusy = Boolean(confirmed) && !run.data?.lines && !run.problem;
   useLeaveWarning(isBusy);
+  useFixedRoute(isBusy);
   const retry = (): void => {
     setConfirmed(undefined);
     preview?.retry();
