@@ -248,7 +248,10 @@ async fn refused_client_certificate_is_reported_at_once() {
     let files = ClientFiles { cert_file, key_file, ..authority.client() };
     let text = fault(&[&address], Some(files)).await;
     assert!(text.contains("does not trust the CA that issued the client certificate"), "{text}");
-    assert!(text.ends_with("mallory.pem of --cert"), "{text}");
+    assert!(
+        text.ends_with("mallory.pem of --cert; give one from the CA in the server's --trusted-ca-file"),
+        "{text}"
+    );
 }
 
 #[tokio::test]

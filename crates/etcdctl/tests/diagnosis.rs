@@ -221,3 +221,30 @@ fn variable_that_selects_the_api_causes_no_warning_for_version_3() {
     assert_eq!(stderr("3"), "");
     assert!(stderr("2").contains("ETCDCTL_API"));
 }
+
+#[test]
+fn only_remedies_name_commands_that_change_a_cluster() {
+    let commands = [
+        "member remove",
+        "member replace",
+        "member add",
+        "member update",
+        "member promote",
+        "alarm disarm",
+        "etcdctl defrag",
+        "etcdctl compact",
+        "auth enable",
+        "backup restore",
+        "needs-repair",
+        "--auto-repair",
+    ];
+    for entry in
+        std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../tools/diagnosis/src/findings")).unwrap()
+    {
+        let path = entry.unwrap().path();
+        if !path.ends_with("remedy.rs") && !path.ends_with("tests.rs") {
+            let text = std::fs::read_to_string(&path).unwrap();
+            assert_eq!(commands.iter().find(|command| text.contains(**command)), None, "{path:?}");
+        }
+    }
+}

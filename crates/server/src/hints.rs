@@ -40,7 +40,6 @@ const HINTS: &[(&str, &str)] = &[
     ("CompactionRetention", "the retention is invalid; give --auto-compaction-retention a time such as 30m or 24h, or a number of revisions"),
     ("found data inconsistency with peers", "this member and another have different data; keep its files, and run 'etcdctl diagnostic' at the others"),
     ("failed to verify flags", "a setting is invalid; correct it as 'etcd --help' describes"),
-    ("invalid value", "a flag is invalid; correct it as 'etcd --help' describes"),
 ];
 
 /// Returns the hint for `error`, unless that has advice of its own, after a semicolon.

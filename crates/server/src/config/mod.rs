@@ -244,7 +244,7 @@ fn report_problems(mut lines: Vec<Line>, problems: Vec<Problem>) -> Exit {
             Problem::Start(error) => lines.push(failed_to_verify(error)),
             Problem::Panic(text) => {
                 let hint = hints::find(&text).map(|hint| format!("Hint: {hint}\n")).unwrap_or_default();
-                exit.stderr = format!("{hint}panic: {text}\n");
+                exit.stderr = format!("panic: {text}\n{hint}");
                 exit.status = 2;
             }
         }

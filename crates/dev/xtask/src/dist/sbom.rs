@@ -169,6 +169,7 @@ mod tests {
             "@codemirror/lang-yaml",
             "@codemirror/language",
             "@codemirror/lint",
+            "@codemirror/search",
             "@codemirror/state",
             "@codemirror/streamparser",
             "@codemirror/view",

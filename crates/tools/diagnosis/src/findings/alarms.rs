@@ -7,7 +7,7 @@ use proto::etcdserverpb::AlarmType;
 use super::damage::LAST_REPAIR;
 use super::remedy::{Remedy, offer};
 use super::{Critical, Finding, finding, responding, space};
-use crate::collect::Report;
+use crate::collect::{MemberResponses, Report};
 use crate::members;
 use crate::text::alarm_name;
 
@@ -53,11 +53,14 @@ pub(super) fn find(report: &Report) -> Vec<Finding> {
 
 /// Returns whether a quorum has confirmed a repair. That may have been long ago, so the data must also be equal now.
 fn is_repair_confirmed(report: &Report) -> bool {
-    let has_repaired = responding(report).any(|(_, responses)| {
-        responses.health().data.state == DataState::Intact
-            && responses.metrics.as_ref().is_ok_and(|metrics| metrics.sum(LAST_REPAIR) > Some(0.0))
-    });
-    has_repaired && have_equal_data(report)
+    let is_confirmed = |responses: &MemberResponses| {
+        has_repaired(responses) && responses.health().data.state == DataState::Intact
+    };
+    responding(report).any(|(_, responses)| is_confirmed(responses)) && have_equal_data(report)
+}
+
+fn has_repaired(responses: &MemberResponses) -> bool {
+    responses.metrics.as_ref().is_ok_and(|metrics| metrics.sum(LAST_REPAIR) > Some(0.0))
 }
 
 /// Returns whether all members respond without known damage, and all voters have the same revision and hash.
@@ -69,7 +72,7 @@ fn have_equal_data(report: &Report) -> bool {
         // A Balsa member also compares leases and users, which the hash leaves out. It cannot do that with Go members.
         match responses.health().data.state {
             DataState::Intact => {}
-            DataState::Unknown if has_go_member => {}
+            DataState::Unknown if has_go_member && !has_repaired(responses) => {}
             _ => return false,
         }
         if !responses.status.is_learner {

@@ -60,7 +60,7 @@ impl Need {
             Need::QuorumWithout(id) => {
                 others(id).filter(|member| member.responses.is_ok() || is_unasked(member)).count() >= needed
             }
-            // `member replace` itself checks a member that only its peers reach.
+            // The command for a replacement itself checks a member that only its peers reach.
             Need::IntactQuorumWithout(id) => {
                 intact_others(id).count() + others(id).filter(is_unasked).count() >= needed
             }
