@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Does what a StatefulSet cannot do safely by itself. See deploy/README.md.
+# Does what a StatefulSet cannot do safely by itself. See deploy/kubernetes/README.md.
 set -euo pipefail
 
 usage="usage: [NAMESPACE=etcd] $0 COMMAND
@@ -110,7 +110,7 @@ select_pod() { # POD
   pod=$1
   url=$(peer_url "$pod")
   helper=$(pods | awk -F, -v pod="$pod" '$1 != pod && $4 == "True" && !found++ { print $1 }')
-  [ -n "$helper" ] || fail 'no other pod is ready; see "A lost quorum" in deploy/README.md'
+  [ -n "$helper" ] || fail 'no other pod is ready; see "A lost quorum" in deploy/kubernetes/README.md'
   read_member
 }
 

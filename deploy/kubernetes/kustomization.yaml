@@ -5,7 +5,7 @@ kind: Kustomization
 namespace: etcd
 resources:
   - base
-# Without this component, the cluster uses no TLS and accepts every client. See deploy/README.md.
+# Without this component, the cluster uses no TLS and accepts every client. See deploy/kubernetes/README.md.
 # components: [tls]
 images:
   - name: balsa

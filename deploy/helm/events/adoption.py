@@ -17,9 +17,9 @@ from .support import Failure, eventually, require, run
 
 ADOPT = r"""
 version=$(kubectl exec app-etcd-0 -- etcd --version | awk '/^etcd Version/ { print $3 }')
-secret() { kubectl get secret $1 -o "jsonpath={.data.$2}" | base64 -d; }
-secret app-etcd etcd-root-password | kubectl create secret generic balsa-root --from-file=password=/dev/stdin
-secret app-etcd-jwt-token 'jwt-token\.pem' | kubectl create secret generic balsa-jwt --from-file=key=/dev/stdin
+read_secret() { kubectl get secret $1 -o "jsonpath={.data.$2}" | base64 -d; }
+read_secret app-etcd etcd-root-password | kubectl create secret generic balsa-root --from-file=password=/dev/stdin
+read_secret app-etcd-jwt-token 'jwt-token\.pem' | kubectl create secret generic balsa-jwt --from-file=key=/dev/stdin
 
 printf '\nemulatedVersion: "%s"\n' $version >> balsa.yaml
 kubectl delete -f go-etcd.yaml

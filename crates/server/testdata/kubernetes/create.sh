@@ -1,9 +1,9 @@
-# Creates the cluster of deploy/README.md, with one key. The other scripts continue from here.
+# Creates the cluster of deploy/kubernetes/README.md, with one key. The other scripts continue from here.
 set -x
 trap 'tail -n 5 etcd-?.log' EXIT
 
 # Runs the block of the manual that contains a text.
-manual() { bash -ec "$(awk -v RS='```' -v text="$1" 'sub(/^sh\n/, "") && index($0, text)' deploy/README.md | grep . || echo false)"; }
+manual() { bash -ec "$(awk -v RS='```' -v text="$1" 'sub(/^sh\n/, "") && index($0, text)' deploy/kubernetes/README.md | grep . || echo false)"; }
 ctl() { kubectl exec $1 -- etcdctl "${@:2}"; }
 eventually() { until "$@"; do sleep 0.1; done; }
 has_key() { [ "$(eventually ctl $1 get precious --print-value-only)" = data ]; }
