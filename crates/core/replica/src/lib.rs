@@ -3,7 +3,7 @@
 //!
 //! Each stage returns its results as values, which the caller passes on to other stages, members and clients. A stage
 //! that uses the disk reports before each job or step whether it may block. Stages do not call each other, so the
-//! caller decides on which thread a stage runs. The crate `member` runs the stages on threads and passes the results
+//! caller decides on which thread a stage runs. The crate `engine` runs the stages on threads and passes the results
 //! from one to the next. The crate `sim` runs the same stages in random orders that are also possible with threads, and
 //! simulates power losses and disk faults.
 //!

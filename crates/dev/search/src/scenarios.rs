@@ -114,7 +114,7 @@ pub static SCENARIOS: &[Scenario] = &[
         covers: &[SnapshotOverProposal, OutcomeLeftOpen],
         ..DEFAULT
     },
-    // The example of decision 28: the member with the longest log does not know that the leader is removed.
+    // The example in consensus.md: the member with the longest log does not know that the leader is removed.
     Scenario {
         name: "votes",
         voters: 4,
@@ -325,7 +325,7 @@ pub static SCENARIOS: &[Scenario] = &[
         covers: &[ReceiptOpenedWindow, FollowerAhead],
         ..DEFAULT
     },
-    // All interleavings of the elections in the example of decision 28.
+    // All interleavings of the elections in the example of consensus.md, "Votes carry the commit index".
     Scenario {
         name: "any-order-votes",
         long_deviations: 2,
