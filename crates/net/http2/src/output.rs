@@ -35,12 +35,15 @@ impl Output {
         self.len += self.open.len() - before;
     }
 
-    /// Makes room for `bytes` more, without moving much of what was written before.
-    pub fn reserve(&mut self, bytes: usize) {
-        if self.open.len() >= SPLICE_BYTES && self.open.capacity() - self.open.len() < bytes {
-            self.pieces.push_back(std::mem::take(&mut self.open).freeze());
+    /// Like [`Output::put`], for about `bytes`. Many get a buffer that is freed once it is sent, so that the next connection
+    /// finds that memory in the processor's cache.
+    pub fn put_sized(&mut self, bytes: usize, write: impl FnOnce(&mut BytesMut)) {
+        if bytes < SPLICE_BYTES {
+            return self.put(write);
         }
-        self.open.reserve(bytes);
+        let mut piece = BytesMut::with_capacity(bytes);
+        write(&mut piece);
+        self.push(piece.freeze());
     }
 
     /// Appends `bytes`, without copying them if they are long.

@@ -52,23 +52,21 @@ impl Connection {
         // Fast path for the events of many watchers: short pieces are copied, without a reference count for each.
         let mut copied = 0;
         let mut len = piece_len(&bytes);
-        if is_ready && bytes.len() as i64 <= window.min(self.output_max as i64) {
-            if len < SPLICE_BYTES.min(bytes.len()) {
-                // An eighth is enough for the heads of all but the shortest pieces.
-                self.output.reserve(bytes.len() + bytes.len() / 8);
-            }
-            while (1..SPLICE_BYTES).contains(&len) {
-                self.output.put(|out| {
+        let is_short = |len: usize| (1..SPLICE_BYTES).contains(&len);
+        if is_ready && is_short(len) && bytes.len() as i64 <= window.min(self.output_max as i64) {
+            // An eighth is enough for the heads of all but the shortest pieces.
+            self.output.put_sized(bytes.len() + bytes.len() / 8, |out| {
+                while is_short(len) {
                     frame::put_head(out, len, frame::DATA, 0, id);
                     out.extend_from_slice(&bytes[copied..copied + len]);
-                });
-                copied += len;
-                len = piece_len(&bytes[copied..]);
-            }
+                    copied += len;
+                    len = piece_len(&bytes[copied..]);
+                }
+            });
             stream.send_credit -= copied as i64;
             self.send_window -= copied as i64;
             self.output.data_bytes += copied as u64;
-            self.output.has_response_frames |= copied > 0;
+            self.output.has_response_frames = true;
         }
 
         bytes.advance(copied);
