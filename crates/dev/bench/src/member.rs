@@ -221,6 +221,11 @@ impl Member {
         Ok(self.process()?.child.kill()?)
     }
 
+    /// Sends SIGSTOP.
+    pub fn freeze(&mut self) -> Result<()> {
+        Ok(kill(self.pid(), Signal::SIGSTOP)?)
+    }
+
     /// Kills the process, and removes its data from the page cache.
     pub fn kill_and_evict(&mut self) -> Result<()> {
         self.kill()?;

@@ -34,7 +34,7 @@ const RATIO: &[(&str, &str, &str)] = &[
     ("idle", "resident, MiB", "idle: resident memory"),
     ("idle", "server CPU, ms per second", "idle: server CPU"),
     ("fill", "server CPU, µs per operation", "filling with 1 M keys: server CPU"),
-    ("fill", "resident after, MiB", "1 M keys: resident memory"),
+    ("read-all", "resident after, MiB", "1 M keys, all read: resident memory"),
     ("restart", "until healthy, ms", "restart on 1 M keys: time"),
     ("watch-1k", "events per second of server CPU", "1,000 watchers: events per CPU second"),
     ("watch-10k", "events per second of server CPU", "10,000 watchers: events per CPU second"),

@@ -30,8 +30,9 @@ pub const SCENARIOS: &[(&str, u64, &[&str])] = &[
     ("cluster-put-leader", 60, &[CPU_MICROS, RATE, "p99, µs"]),
     ("failover-3", 22, &["from the kill to the next write, p50, ms", "from the kill to the next write, longest, ms",
         "kills"]),
-    ("fill", 100, &["resident after, MiB"]),
+    ("lost-leader", 100, &[]),
     ("page", 10, &["p50, µs"]),
+    ("read-all", 100, &[]),
     ("restart", 100, &["until healthy, ms"]),
     ("pods-2g", 100, &[]),
 ];

@@ -47,6 +47,23 @@ fn failover_kills_leaders_and_finds_all_acknowledged_writes() {
 }
 
 #[test]
+fn writes_return_after_the_leader_falls_silent() {
+    assert!(measure(&["lost-leader"])("from the loss to the next write, p50, ms") > 0.0);
+}
+
+#[test]
+fn memory_is_measured_after_all_keys_were_read() {
+    let figure = measure(&["read-all", "--keys", "1234"]);
+    assert!(figure("resident after, MiB") > figure("anonymous after, MiB"));
+}
+
+#[test]
+fn logins_and_a_second_voter_are_timed() {
+    assert!(measure(&["login"])("repeated login, p50, ms") > 0.0);
+    assert!(measure(&["growth"])("from `member add` to the next write, ms") > 0.0);
+}
+
+#[test]
 fn large_values_and_a_new_member_have_a_floor() {
     for (scenario, name) in [("large-values", "duration, s"), ("join-2g", "adding a member, s")] {
         let report = run(&[scenario, "--gigabytes", "0.005"]);

@@ -1,4 +1,4 @@
-//! Kills the leader under writes, again and again, and checks that no acknowledged write is lost.
+//! Kills or freezes the leader under writes, again and again, and checks that no acknowledged write is lost.
 //!
 //! The probes do not wait for each other. A put that a follower has forwarded to the dead leader may be stuck until its
 //! timeout, and would hide that the cluster accepts writes again.
@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use fastrand::Rng;
+use hdrhistogram::Histogram;
 use prost::Message;
 use proto::etcdserverpb::{PutRequest, PutResponse, RangeRequest, RangeResponse};
 use proto::mvccpb::KeyValue;
@@ -21,6 +22,8 @@ use crate::wire::{Client, Event, Target};
 
 const PREFIX: &str = "failover/";
 const KILLS: u64 = 50;
+/// Fewer, because each takes an election timeout.
+const FREEZES: u64 = 11;
 const PROBE_INTERVAL: Duration = Duration::from_millis(5);
 /// Time under load before a kill. The restarted member connects to all peers meanwhile, and the random part spreads the
 /// kills over the heartbeat interval.
@@ -30,15 +33,42 @@ const OUTAGE_MAX: Duration = Duration::from_secs(60);
 /// The revision of each acknowledged put by its key. Each key is written once.
 type Acknowledged = HashMap<Bytes, i64>;
 
-pub fn failover(env: &mut Env<'_>) -> Result<Vec<Figure>> {
+/// The kernel closes the connections of a killed process, so its followers know at once.
+pub fn killed_process(env: &mut Env<'_>) -> Result<Vec<Figure>> {
+    let (outages, acknowledged) = fail_over(env, PREFIX, KILLS, Member::kill)?;
+    Ok(vec![
+        Figure::less("from the kill to the next write, p50, ms", quantile_ms(&outages, 0.5)),
+        Figure::less("from the kill to the next write, p99, ms", quantile_ms(&outages, 0.99)),
+        Figure::less("from the kill to the next write, longest, ms", quantile_ms(&outages, 1.0)),
+        Figure::neither("kills", outages.len() as f64),
+        Figure::neither("acknowledged writes, all found on every member", acknowledged as f64),
+    ])
+}
+
+/// A lost machine closes no connection, and neither does a frozen process.
+pub fn lost_machine(env: &mut Env<'_>) -> Result<Vec<Figure>> {
+    let (outages, _) = fail_over(env, &format!("{PREFIX}lost/"), FREEZES, Member::freeze)?;
+    Ok(vec![
+        Figure::less("from the loss to the next write, p50, ms", quantile_ms(&outages, 0.5)),
+        Figure::less("from the loss to the next write, longest, ms", quantile_ms(&outages, 1.0)),
+    ])
+}
+
+/// What happens to the leader.
+type Fault = fn(&mut Member) -> Result<()>;
+
+/// Returns the outages of `rounds` faults, and the number of acknowledged writes.
+fn fail_over(env: &mut Env<'_>, prefix: &str, rounds: u64, fault: Fault) -> Result<(Histogram<u64>, usize)> {
     let (mut outages, mut acknowledged, mut random) = (histogram()?, Acknowledged::new(), Rng::with_seed(1));
-    for round in 0..env.options.scaled(KILLS) {
+    for round in 0..env.options.scaled(rounds) {
         cluster::find_leader(env)?;
-        let mut probes = Probes::open(&env.followers, format!("{PREFIX}{round}/probe/"))?;
-        let leader = Client::connect(env.member.port, 1, true)?;
-        let writer = std::thread::spawn(move || put_until_error(leader, &format!("{PREFIX}{round}/leader/")));
-        let outage = probes.measure_outage(&mut env.member, Duration::from_millis(random.u64(LOAD_MS)))?;
+        let mut probes = Probes::open(&env.followers, format!("{prefix}{round}/probe/"))?;
+        let (leader, keys) = (Client::connect(env.member.port, 1, true)?, format!("{prefix}{round}/leader/"));
+        let writer = std::thread::spawn(move || put_until_error(leader, &keys));
+        let outage =
+            probes.measure_outage(&mut env.member, fault, Duration::from_millis(random.u64(LOAD_MS)))?;
         outages.saturating_record(outage.as_nanos() as u64);
+        env.member.kill()?;
         acknowledged.extend(probes.acknowledged);
         acknowledged.extend(writer.join().map_err(|_| "the writing thread failed")?);
         env.member.restart()?;
@@ -48,13 +78,7 @@ pub fn failover(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     for member in env.members() {
         verify(&acknowledged, &stored(member)?)?;
     }
-    Ok(vec![
-        Figure::less("from the kill to the next write, p50, ms", quantile_ms(&outages, 0.5)),
-        Figure::less("from the kill to the next write, p99, ms", quantile_ms(&outages, 0.99)),
-        Figure::less("from the kill to the next write, longest, ms", quantile_ms(&outages, 1.0)),
-        Figure::neither("kills", outages.len() as f64),
-        Figure::neither("acknowledged writes, all found on every member", acknowledged.len() as f64),
-    ])
+    Ok((outages, acknowledged.len()))
 }
 
 /// Returns a put whose value is its key.
@@ -92,20 +116,20 @@ impl Probes {
         Ok(Probes { client, prefix, due: Instant::now(), sent: 0, acknowledged: Acknowledged::new() })
     }
 
-    /// Kills the leader after `delay`. Returns the time from then until a later probe is acknowledged.
-    fn measure_outage(&mut self, leader: &mut Member, delay: Duration) -> Result<Duration> {
+    /// Gives the leader its fault after `delay`. Returns the time from then until a later probe is acknowledged.
+    fn measure_outage(&mut self, leader: &mut Member, fault: Fault, delay: Duration) -> Result<Duration> {
         let start = Instant::now();
         while start.elapsed() < delay {
             self.step()?;
         }
-        let (killed, first) = (Instant::now(), self.sent);
-        leader.kill()?;
+        let (failed, first) = (Instant::now(), self.sent);
+        fault(leader)?;
         while self.step()?.is_none_or(|number| number < first) {
-            if killed.elapsed() > OUTAGE_MAX {
-                return Err(format!("no write succeeded for {OUTAGE_MAX:?} after the kill").into());
+            if failed.elapsed() > OUTAGE_MAX {
+                return Err(format!("no write succeeded for {OUTAGE_MAX:?} after the fault").into());
             }
         }
-        Ok(killed.elapsed())
+        Ok(failed.elapsed())
     }
 
     /// Sends a probe if one is due, and waits for responses. Returns the latest probe that they acknowledge.

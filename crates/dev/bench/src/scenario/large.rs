@@ -53,6 +53,27 @@ pub fn page(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     Ok(env.measure(one_client(request::RANGE, full), operations, next)?.figures())
 }
 
+/// Mapped pages become resident when they are read, so only this shows all memory that the keys take.
+pub fn read_all(env: &mut Env<'_>) -> Result<Vec<Figure>> {
+    ensure(env)?;
+    let (mut client, mut read) = (Client::connect(env.member.port, 1, true)?, 0);
+    for start in (0..env.options.keys).step_by(PAGE as usize) {
+        let page = RangeRequest {
+            key: KEYS.key(start),
+            range_end: KEYS.key(start + PAGE),
+            ..RangeRequest::default()
+        };
+        read += RangeResponse::decode(&*client.unary(request::RANGE, &page)?)?.kvs.len() as u64;
+    }
+    if read != env.options.keys {
+        return Err(format!("{read} of {} keys were read", env.options.keys).into());
+    }
+    Ok(vec![
+        Figure::less("resident after, MiB", mebibytes(env.member.resident_bytes()?)),
+        Figure::less("anonymous after, MiB", mebibytes(env.member.anonymous_bytes()?)),
+    ])
+}
+
 pub fn list_10k(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     fill_keys(env, LIST, LIST_KEYS, LIST_VALUE_BYTES)?;
     let spec = one_client(request::RANGE, LIST_KEYS as usize * LIST_VALUE_BYTES);

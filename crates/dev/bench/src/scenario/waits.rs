@@ -22,10 +22,12 @@ pub fn login(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     let method = |name: &str| format!("/etcdserverpb.Auth/{name}");
     let (name, password) = ("root".to_owned(), "secret".to_owned());
     let mut client = Client::connect(env.member.port, 1, false)?;
-    // The members of the benchmark would hash with a lower cost than the default.
+    client.unary(&method("UserAdd"), &pb::AuthUserAddRequest { name: name.clone(), ..Default::default() })?;
+    // The members of the benchmark would hash with a lower cost than the default. Only this call takes a finished hash.
     let hashed_password = STANDARD.encode(bcrypt::hash(&password, BCRYPT_COST)?);
-    let user = pb::AuthUserAddRequest { name: name.clone(), hashed_password, ..Default::default() };
-    client.unary(&method("UserAdd"), &user)?;
+    let change =
+        pb::AuthUserChangePasswordRequest { name: name.clone(), hashed_password, ..Default::default() };
+    client.unary(&method("UserChangePassword"), &change)?;
     client.unary(
         &method("UserGrantRole"),
         &pb::AuthUserGrantRoleRequest { user: name.clone(), role: name.clone() },
