@@ -7,6 +7,7 @@ mod dist;
 mod generate;
 #[cfg(feature = "generate")]
 mod kubernetes_schema;
+mod mutants;
 mod pgo;
 mod sim;
 mod tidy;
@@ -24,14 +25,15 @@ fn main() -> std::process::ExitCode {
         "dist" => dist::run(std::env::args().skip(2)),
         "drill" => torture::run(["--drill".to_owned()].into_iter().chain(std::env::args().skip(2))),
         "notices" => dist::print_notices(),
-"pgo" => pgo::run(std::env::args().skip(2)),
+        "mutants" => mutants::run(std::env::args().skip(2)),
+        "pgo" => pgo::run(std::env::args().skip(2)),
         "quick" => torture::build().map(|dir| println!("{}", dir.display())),
         "sim" => sim::run(std::env::args().skip(2), &["--seed"]),
         "soak" => sim::run(std::env::args().skip(2), &["--minutes"]),
         "tidy" => tidy::run(),
         "torture" => torture::run(std::env::args().skip(2)),
         _ => Err(
-            "tasks: bench, cluster, dist, drill, notices, pgo, quick, sim, soak, tidy, torture; cargo generate, cargo kubernetes-schema"
+            "tasks: bench, cluster, dist, drill, mutants, notices, pgo, quick, sim, soak, tidy, torture; cargo generate, cargo kubernetes-schema"
                 .into(),
         ),
     };

@@ -1,0 +1,163 @@
+//! `cargo xtask mutants --seed N`: measures how many bugs the tests notice, with a sample from `cargo-mutants`.
+//!
+//! Building the server for each mutant would take hours. A copy of the workspace is therefore built once, with each
+//! mutant behind a switch.
+mod sample;
+mod suite;
+mod tree;
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use sample::Mutant;
+use suite::{PARTS, Stage, Suite};
+use tree::Tree;
+
+use crate::dist::tools::{cargo, output, write};
+
+type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
+
+const USAGE: &str = "cargo xtask mutants --seed N [--count N] [--only TEXT]...
+
+Plants random bugs in a copy of the core, and prints which test catches each. Ignored tests do not take part. The results
+and the changes of the survivors are also written to target/mutants/seed-N.txt. Needs pkill, and
+`cargo install --locked cargo-mutants cargo-nextest`.
+
+  --seed N      selects the sample
+  --count N     the size of the sample; 60 by default
+  --only TEXT   draws from the mutants whose names contain such a text, such as a file or a function";
+
+struct Options {
+    seed: u64,
+    count: usize,
+    only: Vec<String>,
+}
+
+impl Options {
+    fn parse(mut args: impl Iterator<Item = String>) -> Option<Options> {
+        let (mut seed, mut count, mut only) = (None, 60, Vec::new());
+        while let Some(flag) = args.next() {
+            let value = args.next()?;
+            match flag.as_str() {
+                "--seed" => seed = Some(value.parse().ok()?),
+                "--count" => count = value.parse().ok()?,
+                "--only" => only.push(value),
+                _ => return None,
+            }
+        }
+        Some(Options { seed: seed?, count, only })
+    }
+}
+
+/// Draws a sample, tests it, and prints the results.
+pub fn run(args: impl Iterator<Item = String>) -> Result<()> {
+    let options = Options::parse(args).ok_or(USAGE)?;
+    for tool in ["mutants", "nextest"] {
+        output(cargo().args([tool, "--version"]))
+            .map_err(|_| format!("cargo-{tool} is missing; run `cargo install --locked cargo-{tool}`"))?;
+    }
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..").canonicalize()?;
+    let work = source.join("target/mutants");
+    let tree = Tree::copy(&source, &work)?;
+
+    eprintln!("== drawing mutants that compile");
+    let mut mutants = sample::draw(&source, options.seed, &options.only)?;
+    // About a quarter does not compile.
+    mutants.truncate(2 * options.count);
+    tree.retain_compiling(&mut mutants)?;
+    mutants.truncate(options.count);
+    tree.plant(&mutants)?;
+
+    eprintln!("== building the tests with {} mutants", mutants.len());
+    let mut trial = Trial { suite: Suite::build(&tree)?, report: String::new() };
+    let survivors = trial.run(&mutants)?;
+    for mutant in &survivors {
+        trial.record(&format!("survived  {}", mutant.name));
+    }
+    let caught = mutants.len() - survivors.len();
+    trial.record(&format!("seed {}: {caught} caught, {} survived", options.seed, survivors.len()));
+    let diffs: Vec<&str> = survivors.iter().map(|mutant| mutant.diff.as_str()).collect();
+    write(work.join(format!("seed-{}.txt", options.seed)), format!("{}\n{}", trial.report, diffs.join("\n")))
+}
+
+/// Gives the mutants to more and more tests.
+struct Trial<'a> {
+    suite: Suite<'a>,
+    report: String,
+}
+
+impl Trial<'_> {
+    /// Returns the mutants that no test catches.
+    fn run<'m>(&mut self, mutants: &'m [Mutant]) -> Result<Vec<&'m Mutant>> {
+        eprintln!("== the tests of each mutant's crate, and the simulator");
+        let mut waiting = Vec::new();
+        for mutant in mutants {
+            let survivor = self.survivors(Stage::Package(&mutant.package), vec![mutant])?;
+            waiting.extend(self.survivors(Stage::Package("balsa-sim"), survivor)?);
+        }
+
+        // The other tests take long, so they get many mutants at once. A function can only run one of its mutants.
+        let mut survivors = Vec::new();
+        while !waiting.is_empty() {
+            let mut functions = BTreeSet::new();
+            let mut round: Vec<&Mutant> = waiting
+                .extract_if(.., |mutant| functions.insert((&mutant.file, mutant.body_offset)))
+                .collect();
+            for part in 1..=PARTS {
+                eprintln!("== the other tests, part {part} of {PARTS}, with {} mutants", round.len());
+                round = self.survivors(Stage::Others(part), round)?;
+            }
+            survivors.extend(round);
+        }
+        Ok(survivors)
+    }
+
+    /// Runs `stage` with all `mutants` at once, and returns those that make no test fail. A failure counts if it repeats
+    /// with one mutant, and not without it.
+    fn survivors<'m>(&mut self, stage: Stage<'_>, mut mutants: Vec<&'m Mutant>) -> Result<Vec<&'m Mutant>> {
+        while !mutants.is_empty()
+            && let Some(test) = self.suite.run(stage, &mutants)?
+        {
+            let at = bisect(&mutants, |half| self.suite.fails(stage, half, &test))?;
+            if self.suite.fails(stage, &mutants[at..=at], &test)? && self.suite.is_reliable(stage, &test)? {
+                self.record(&format!("caught    {}\n            by {test}", mutants.remove(at).name));
+            } else {
+                self.record(&format!("left out  {test}, whose failure no single mutant explains"));
+                self.suite.leave_out(test);
+            }
+        }
+        Ok(mutants)
+    }
+
+    fn record(&mut self, line: &str) {
+        println!("{line}");
+        self.report += &format!("{line}\n");
+    }
+}
+
+/// Returns the position of a suspect that `fails` on its own, provided that there is one.
+fn bisect<T>(suspects: &[T], mut fails: impl FnMut(&[T]) -> Result<bool>) -> Result<usize> {
+    let (mut start, mut end) = (0, suspects.len());
+    while end - start > 1 {
+        let middle = start.midpoint(end);
+        if fails(&suspects[start..middle])? {
+            end = middle;
+        } else {
+            start = middle;
+        }
+    }
+    Ok(start)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bisection_finds_the_culprit_at_each_position() {
+        let suspects = [0, 1, 2, 3, 4, 5, 6];
+        for culprit in suspects {
+            assert_eq!(bisect(&suspects, |half| Ok(half.contains(&culprit))).unwrap(), culprit);
+        }
+    }
+}
