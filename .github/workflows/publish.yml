@@ -1,4 +1,4 @@
-# When a maintainer publishes a release: verifies its files, and pushes the image and the Helm chart to the registry of
+# When a maintainer publishes a release: verifies its files, and pushes the images and the Helm chart to the registry of
 # this repository.
 name: Publish
 
@@ -36,28 +36,33 @@ jobs:
           rm "$RUNNER_TEMP/key"
           echo "balsa $public" > allowed_signers
           ssh-keygen -Y verify -f allowed_signers -I balsa -n file -s SHA256SUMS.sig < SHA256SUMS
-          for file in "balsa-$TAG"-linux-{amd64,arm64}.oci.tar "balsa-${TAG#v}.tgz"; do
+          for file in "balsa-$TAG"-linux-{amd64,arm64}{.oci,-shell.oci,-shell-sources}.tar "balsa-${TAG#v}.tgz"; do
             awk -v file="$file" '$2 == file' SHA256SUMS | sha256sum --check
           done
       - uses: sigstore/cosign-installer@v3
       - uses: azure/setup-helm@v4
         with:
           version: v4.2.0
-      - name: Push and sign the image
+      - name: Push and sign the images
         run: |
-          version=${TAG#v}
-          long=$(tar -xOf "balsa-$TAG-linux-amd64.oci.tar" index.json |
-            jq -r '.manifests[1, 3].annotations["org.opencontainers.image.ref.name"]')
           docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$GH_TOKEN"
-          # kubeadm needs a name that ends in /etcd.
-          for image in "ghcr.io/${GH_REPO,,}"{,/etcd}; do
-            for arch in amd64 arm64; do
-              skopeo copy "oci-archive:balsa-$TAG-linux-$arch.oci.tar:$version" "docker://$image:$version-$arch"
+          for suffix in '' -shell; do
+            version=${TAG#v}$suffix
+            long=$(tar -xOf "balsa-$TAG-linux-amd64$suffix.oci.tar" index.json |
+              jq -r '.manifests[1, 3].annotations["org.opencontainers.image.ref.name"]')
+            # kubeadm needs a name that ends in /etcd.
+            for image in "ghcr.io/${GH_REPO,,}"{,/etcd}; do
+              for arch in amd64 arm64; do
+                skopeo copy "oci-archive:balsa-$TAG-linux-$arch$suffix.oci.tar:$version" "docker://$image:$version-$arch"
+              done
+              tags=()
+              for tag in "$version" $long; do tags+=(--tag "$image:$tag"); done
+              # The release has the source code of the shell, which the GPL demands.
+              docker buildx imagetools create "${tags[@]}" \
+                --annotation "index:org.opencontainers.image.url=$GITHUB_SERVER_URL/$GH_REPO/releases/tag/$TAG" \
+                "$image:$version"-{amd64,arm64}
+              cosign sign --yes --recursive "$image@$(skopeo inspect --format '{{.Digest}}' "docker://$image:$version")"
             done
-            tags=()
-            for tag in "$version" $long; do tags+=(--tag "$image:$tag"); done
-            docker buildx imagetools create "${tags[@]}" "$image:$version"-{amd64,arm64}
-            cosign sign --yes --recursive "$image@$(skopeo inspect --format '{{.Digest}}' "docker://$image:$version")"
           done
       - name: Push the chart, with that image as its default
         run: |

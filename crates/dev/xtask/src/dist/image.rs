@@ -1,10 +1,12 @@
-//! Builds the image: the static programs and Debian's CA certificates, without a shell, as an OCI archive.
+//! Builds the images as OCI archives. The default one has the static programs and Debian's CA certificates. The other
+//! adds a layer with a shell.
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde_json::{Value, json};
 
+use super::debian::Apt;
 use super::tools::{copy, list, output, run, write};
 use super::{Build, Result, VERSION};
 
@@ -12,7 +14,7 @@ use super::{Build, Result, VERSION};
 const PROGRAMS: [&str; 3] = ["etcd", "etcdctl", "etcdutl"];
 
 /// The user for containers that do not run as root. It owns the working directory, and thereby new volumes there.
-const NON_ROOT: &str = "65532";
+pub const NON_ROOT: &str = "65532";
 
 /// The version of etcd that the programs report.
 pub const ETCD_VERSION: &str = "3.7.1";
@@ -20,55 +22,66 @@ pub const ETCD_VERSION: &str = "3.7.1";
 /// The newest release of etcd with which the recordings and the random test agree (CONTRIBUTING.md).
 const COMPARED_VERSION: &str = "3.7.5";
 
-/// Returns the tags that etcd's operator and kubeadm need, because they read a tag as the version of etcd. The operator
-/// takes the first for a downgrade from a later patch release.
-fn long_tags() -> [String; 2] {
-    [ETCD_VERSION, COMPARED_VERSION].map(|etcd| format!("{etcd}-balsa.{VERSION}"))
+/// What tells the two images apart.
+struct Variant {
+    /// Ends the tags and the name of the archive.
+    suffix: &'static str,
+    path: &'static str,
+    licenses: &'static str,
 }
 
-/// Returns the tags of the image.
-fn tags() -> [String; 3] {
-    let [reported, compared] = long_tags();
-    [VERSION.to_owned(), reported, compared]
-}
+const DEFAULT: Variant = Variant { suffix: "", path: "/usr/local/bin", licenses: env!("CARGO_PKG_LICENSE") };
+const SHELL: Variant = Variant {
+    suffix: "-shell",
+    path: "/usr/local/bin:/usr/bin:/bin",
+    licenses: concat!(env!("CARGO_PKG_LICENSE"), " AND GPL-3.0-or-later AND LicenseRef-see-usr-share-doc"),
+};
 
-/// Returns the names for kubeadm, which appends `/etcd` to a repository. No registry can serve another image under them.
-fn kubeadm_names() -> [String; 2] {
-    long_tags().map(|tag| format!("localhost/balsa/etcd:{tag}"))
-}
-
-/// Downloads packages from the mirror of this machine, and returns a root file system with what the programs need.
-pub fn base(build: &Build<'_>) -> Result<PathBuf> {
-    let (apt, root) = (build.work.join("apt"), build.work.join("root"));
-    fs::create_dir_all(apt.join("lists/partial"))?;
-    fs::create_dir_all(&root)?;
-    // With a state of its own, apt needs no privileges and leaves the system as it is.
-    let (dir, arch) = (apt.display(), build.arch.name);
-    let settings = format!(
-        r#"Dir::State "{dir}"; Dir::State::status "/dev/null"; Dir::Cache "{dir}"; APT::Sandbox::User "root";
-        APT::Architecture "{arch}"; Acquire::Languages "none";
-        #clear APT::Architectures;
-        #clear APT::Update;
-        APT::Architectures {{ "{arch}"; }};"#
-    );
-    write(apt.join("apt.conf"), settings.replace("        ", "") + "\n")?;
-    let apt_get = |args: &[&str]| {
-        run(Command::new("apt-get").args(["-qq", "-c", "apt.conf"]).args(args).current_dir(&apt))
-    };
-    apt_get(&["update"])?;
-    apt_get(&["download", "base-files", "ca-certificates"])?;
-    for file in list(&apt)?.iter().filter(|file| file.ends_with(".deb")) {
-        let package = file.split('_').next().unwrap_or_default();
-        let unpacked = apt.join(package);
-        run(Command::new("dpkg-deb").arg("--extract").arg(apt.join(file)).arg(&unpacked))?;
-        // Scanners for vulnerabilities look here in images without dpkg.
-        let control = output(Command::new("dpkg-deb").arg("--field").arg(apt.join(file)))?;
-        write(root.join("var/lib/dpkg/status.d").join(package), control + "\n")?;
+impl Variant {
+    /// Returns the tags that etcd's operator and kubeadm need, because they read a tag as the version of etcd. The
+    /// operator takes the first for a downgrade from a later patch release.
+    fn long_tags(&self) -> [String; 2] {
+        [ETCD_VERSION, COMPARED_VERSION].map(|etcd| format!("{etcd}-balsa.{VERSION}{}", self.suffix))
     }
-    copy(apt.join("base-files/usr/lib/os-release"), root.join("etc/os-release"))?;
-    let copyright = "usr/share/doc/ca-certificates/copyright";
-    copy(apt.join("ca-certificates").join(copyright), root.join(copyright))?;
-    let authorities = apt.join("ca-certificates/usr/share/ca-certificates/mozilla");
+
+    fn tags(&self) -> [String; 3] {
+        let [reported, compared] = self.long_tags();
+        [format!("{VERSION}{}", self.suffix), reported, compared]
+    }
+
+    /// Returns the names for kubeadm, which appends `/etcd` to a repository. No registry can serve another image under
+    /// them.
+    fn kubeadm_names(&self) -> [String; 2] {
+        self.long_tags().map(|tag| format!("localhost/balsa/etcd:{tag}"))
+    }
+}
+
+/// A compressed archive of files.
+struct Layer {
+    file: PathBuf,
+    uncompressed_digest: String,
+}
+
+impl Layer {
+    fn compress(tar: &Path) -> Result<Layer> {
+        let uncompressed_digest = digest(tar)?;
+        run(Command::new("gzip").arg("-n").arg(tar))?;
+        Ok(Layer { file: tar.with_extension("tar.gz"), uncompressed_digest })
+    }
+}
+
+/// Returns a root file system with what the programs need.
+pub fn base(build: &Build<'_>, apt: &Apt) -> Result<PathBuf> {
+    let (unpacked, root) = (build.work.join("debian"), build.work.join("root"));
+    for name in ["base-files", "ca-certificates"] {
+        let package = apt.download(name)?;
+        package.unpack(&unpacked)?;
+        package.register(&root)?;
+        let copyright = format!("usr/share/doc/{name}/copyright");
+        copy(unpacked.join(&copyright), root.join(&copyright))?;
+    }
+    copy(unpacked.join("usr/lib/os-release"), root.join("etc/os-release"))?;
+    let authorities = unpacked.join("usr/share/ca-certificates/mozilla");
     let certificates = list(&authorities)?.into_iter().map(|file| fs::read_to_string(authorities.join(file)));
     write(
         root.join("etc/ssl/certs/ca-certificates.crt"),
@@ -80,24 +93,29 @@ pub fn base(build: &Build<'_>) -> Result<PathBuf> {
     Ok(root)
 }
 
-/// Adds the programs to `root`, and writes the image.
-pub fn write_image(build: &Build<'_>, root: &Path) -> Result<()> {
-    let (layout, layer) = (build.work.join("image"), build.work.join("layer.tar"));
+/// Adds the programs to `root`, and writes it as one image without the files in `shell`, and as one with them.
+pub fn write_images(build: &Build<'_>, root: &Path, shell: &Path) -> Result<()> {
+    let (root_tar, shell_tar) = (build.work.join("root.tar"), build.work.join("shell.tar"));
     for program in PROGRAMS {
         copy(build.work.join("static").join(program), root.join("usr/local/bin").join(program))?;
     }
     for file in ["LICENSE", "THIRD-PARTY-NOTICES"] {
         copy(build.work.join("manual").join(file), root.join("usr/share/doc/balsa").join(file))?;
     }
-    run(build.tar(root).arg("-cf").arg(&layer).args(list(root)?))?;
+    run(build.tar(root).arg("-cf").arg(&root_tar).args(list(root)?))?;
     for (dir, owner, mode) in [("tmp", "0", "1777"), ("var/lib/etcd", NON_ROOT, "755")] {
         fs::create_dir_all(root.join(dir))?;
         let attributes = [format!("--owner={owner}"), format!("--group={owner}"), format!("--mode={mode}")];
-        run(build.tar(root).args(attributes).arg("-rf").arg(&layer).arg(dir))?;
+        run(build.tar(root).args(attributes).arg("-rf").arg(&root_tar).arg(dir))?;
     }
-    let uncompressed = digest(&layer)?;
-    run(Command::new("gzip").arg("-n").arg(&layer))?;
+    run(build.tar(shell).arg("-cf").arg(&shell_tar).args(list(shell)?))?;
+    let layers = [Layer::compress(&root_tar)?, Layer::compress(&shell_tar)?];
+    write_image(build, &DEFAULT, &layers[..1])?;
+    write_image(build, &SHELL, &layers)
+}
 
+fn write_image(build: &Build<'_>, variant: &Variant, layers: &[Layer]) -> Result<()> {
+    let layout = build.work.join(format!("image{}", variant.suffix));
     let blob = |file: &Path, kind: &str| -> Result<Value> {
         let digest = digest(file)?;
         copy(file, layout.join(blob_path(&digest)))?;
@@ -108,31 +126,31 @@ pub fn write_image(build: &Build<'_>, root: &Path) -> Result<()> {
         write(build.work.join("blob.json"), value.to_string())?;
         blob(&build.work.join("blob.json"), kind)
     };
-    let layer = blob(&layer.with_extension("tar.gz"), "layer.v1.tar+gzip")?;
-    let config = json_blob(config(build, &uncompressed), "config.v1+json")?;
+    let config = json_blob(config(build, variant, layers), "config.v1+json")?;
+    let layers =
+        layers.iter().map(|layer| blob(&layer.file, "layer.v1.tar+gzip")).collect::<Result<Vec<_>>>()?;
     let media_type = "application/vnd.oci.image.manifest.v1+json";
-    let manifest = json!({"schemaVersion": 2, "mediaType": media_type, "config": config, "layers": [layer]});
+    let manifest = json!({"schemaVersion": 2, "mediaType": media_type, "config": config, "layers": layers});
     let mut manifest = json_blob(manifest, "manifest.v1+json")?;
     manifest["platform"] = json!({"os": "linux", "architecture": build.arch.name});
-    write(layout.join("index.json"), index(&manifest).to_string())?;
+    write(layout.join("index.json"), index(variant, &manifest).to_string())?;
     write(layout.join("oci-layout"), r#"{"imageLayoutVersion":"1.0.0"}"#)?;
     // `docker load` reads this file instead of the index.
     let path = |blob: &Value| blob_path(blob["digest"].as_str().unwrap_or_default());
-    let mut names = tags().map(|tag| format!("balsa:{tag}")).to_vec();
-    names.extend(kubeadm_names());
-    let docker = json!([{"Config": path(&config), "RepoTags": names, "Layers": [path(&layer)]}]);
+    let mut names = variant.tags().map(|tag| format!("balsa:{tag}")).to_vec();
+    names.extend(variant.kubeadm_names());
+    let layers: Vec<String> = layers.iter().map(path).collect();
+    let docker = json!([{"Config": path(&config), "RepoTags": names, "Layers": layers}]);
     write(layout.join("manifest.json"), docker.to_string())?;
-    run(build
-        .tar(&layout)
-        .arg("-cf")
-        .arg(build.dist.join(format!("{}.oci.tar", build.name())))
-        .args(list(&layout)?))
+    let archive = build.dist.join(format!("{}{}.oci.tar", build.name(), variant.suffix));
+    run(build.tar(&layout).arg("-cf").arg(archive).args(list(&layout)?))
 }
 
 /// Returns the index of the archive, which lists the manifest once for each name.
-fn index(manifest: &Value) -> Value {
-    let [short, reported, compared] = tags().map(|tag| (format!("docker.io/library/balsa:{tag}"), tag));
-    let [kubeadm_reported, kubeadm_compared] = kubeadm_names().map(|name| (name.clone(), name));
+fn index(variant: &Variant, manifest: &Value) -> Value {
+    let [short, reported, compared] =
+        variant.tags().map(|tag| (format!("docker.io/library/balsa:{tag}"), tag));
+    let [kubeadm_reported, kubeadm_compared] = variant.kubeadm_names().map(|name| (name.clone(), name));
     let manifests = [short, reported, kubeadm_reported, compared, kubeadm_compared].map(|(name, tag)| {
         let mut tagged = manifest.clone();
         tagged["annotations"] = json!({
@@ -145,14 +163,16 @@ fn index(manifest: &Value) -> Value {
 }
 
 /// Returns the configuration of the image. kubeadm runs `etcd` from the path, as root, instead of the command.
-fn config(build: &Build<'_>, layer_digest: &str) -> Value {
+fn config(build: &Build<'_>, variant: &Variant, layers: &[Layer]) -> Value {
+    let digests: Vec<&str> = layers.iter().map(|layer| layer.uncompressed_digest.as_str()).collect();
+    let step = json!({"created": build.commit.timestamp, "created_by": "cargo xtask dist"});
     json!({
         "created": build.commit.timestamp,
         "os": "linux",
         "architecture": build.arch.name,
         "config": {
             "User": "0",
-            "Env": ["PATH=/usr/local/bin"],
+            "Env": [format!("PATH={}", variant.path)],
             "Cmd": ["/usr/local/bin/etcd"],
             "WorkingDir": "/var/lib/etcd",
             "ExposedPorts": {"2379/tcp": {}, "2380/tcp": {}},
@@ -160,11 +180,11 @@ fn config(build: &Build<'_>, layer_digest: &str) -> Value {
                 "org.opencontainers.image.title": "Balsa",
                 "org.opencontainers.image.version": VERSION,
                 "org.opencontainers.image.revision": build.commit.sha,
-                "org.opencontainers.image.licenses": env!("CARGO_PKG_LICENSE"),
+                "org.opencontainers.image.licenses": variant.licenses,
             },
         },
-        "rootfs": {"type": "layers", "diff_ids": [layer_digest]},
-        "history": [{"created": build.commit.timestamp, "created_by": "cargo xtask dist"}],
+        "rootfs": {"type": "layers", "diff_ids": digests},
+        "history": vec![step; layers.len()],
     })
 }
 
@@ -185,7 +205,7 @@ mod tests {
     fn image_has_tags_for_the_reported_and_the_compared_version() {
         let reported = include_str!("../../../../member/settings/src/version.rs");
         assert!(reported.contains(&format!("ETCD_VERSION: &str = {ETCD_VERSION:?}")));
-        let index = index(&json!({}));
+        let index = index(&DEFAULT, &json!({}));
         for (at, version) in [(1, ETCD_VERSION), (3, COMPARED_VERSION)] {
             let tag = format!("{version}-balsa.{VERSION}");
             assert_eq!(index["manifests"][at]["annotations"]["org.opencontainers.image.ref.name"], tag);

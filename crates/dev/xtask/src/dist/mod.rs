@@ -3,10 +3,12 @@
 //! The files of each architecture are collected in `target/dist-work/ARCH`, from which each format takes what it needs.
 //! Times in archives are that of the commit.
 mod common;
+mod debian;
 mod image;
 mod man;
 mod options;
 mod sbom;
+mod shell;
 pub mod tools;
 
 use std::fs;
@@ -204,8 +206,10 @@ impl Build<'_> {
     fn run(&self, metadata: &serde_json::Value) -> Result<()> {
         let step = |name: &str| eprintln!("== {}: {name}", self.arch.name);
         // The steps that need no programs come first, so that their failure does not cost a compilation.
-        step("CA certificates of the image");
-        let root = image::base(self)?;
+        step("Debian's packages for the images");
+        let apt = debian::Apt::new(self.work.join("apt"), self.arch)?;
+        let root = image::base(self, &apt)?;
+        let shell = shell::layer(self, apt)?;
         step("manual, SBOM");
         self.collect_manual()?;
         sbom::write_all(self, metadata)?;
@@ -218,8 +222,8 @@ impl Build<'_> {
         self.write_archives()?;
         step("packages");
         self.write_packages()?;
-        step("image");
-        image::write_image(self, &root)
+        step("images");
+        image::write_images(self, &root, &shell)
     }
 
     /// Returns the name that the files of this build begin with.

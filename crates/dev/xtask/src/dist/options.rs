@@ -6,8 +6,8 @@ use super::{ARCHES, Arch, Result};
 pub const USAGE: &str = "cargo xtask dist [amd64] [arm64] [--no-pgo] [--bench PATH] [--reuse]
 
 Writes archives, .deb and rpm packages, images, SBOMs, the Helm chart, the changelog and SHA256SUMS to target/dist, by
-default for both architectures. Needs Debian, from whose mirror the image gets its CA certificates. Missing tools are
-named at the start. SHA256SUMS is signed with the private SSH key whose file BALSA_SIGNING_KEY names.
+default for both architectures. Needs Debian, from whose mirror the images get CA certificates and a shell. Missing
+tools are named at the start. SHA256SUMS is signed with the private SSH key whose file BALSA_SIGNING_KEY names.
 
 The binaries for this machine's architecture are optimized with a profile of the benchmark.
 
