@@ -115,8 +115,9 @@ impl Trial<'_> {
     /// Runs `stage` with all `mutants` at once, and returns those that make no test fail. A failure counts if it repeats
     /// with one mutant, and not without it.
     fn survivors<'m>(&mut self, stage: Stage<'_>, mut mutants: Vec<&'m Mutant>) -> Result<Vec<&'m Mutant>> {
+        let mut passed = Vec::new();
         while !mutants.is_empty()
-            && let Some(test) = self.suite.run(stage, &mutants)?
+            && let Some(test) = self.suite.run(stage, &mutants, &mut passed)?
         {
             let at = bisect(&mutants, |half| self.suite.fails(stage, half, &test))?;
             if self.suite.fails(stage, &mutants[at..=at], &test)? && self.suite.is_reliable(stage, &test)? {

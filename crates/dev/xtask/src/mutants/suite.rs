@@ -9,11 +9,11 @@ use super::sample::Mutant;
 use super::tree::Tree;
 use crate::dist::tools::{cargo, output, write};
 
-/// The other tests run in this many parts. After a failure, only its part is repeated.
+/// The other tests run in this many parts, so that the names of those that have passed fit on a command line.
 pub const PARTS: usize = 8;
 
-/// Nextest's exit code if a test has failed.
-const TEST_FAILED: i32 = 100;
+/// How nextest reports a failed test.
+const FAILURES: [&str; 6] = ["FAIL", "TIMEOUT", "SIGABRT", "SIGBUS", "SIGSEGV", "SIGKILL"];
 
 /// Ends a test of the core that allocates in an endless loop, before the machine runs out of memory.
 const MEMORY_LIMIT: &str = "ulimit -d 4000000 && exec \"$@\"";
@@ -70,21 +70,24 @@ impl<'a> Suite<'a> {
         Ok(Suite { tree, binaries, metadata, reliable: BTreeSet::new(), left_out: Vec::new() })
     }
 
-    /// Returns the first test of `stage` that fails with these mutants.
-    pub fn run(&self, stage: Stage<'_>, mutants: &[&Mutant]) -> Result<Option<Test>> {
-        match stage {
-            Stage::Package(name) => {
-                self.nextest(stage, mutants, &format!("package(={name})"), &["--test-threads=3"])
-            }
-            Stage::Others(part) => {
-                self.nextest(stage, mutants, OTHER_TESTS, &[&format!("--partition=hash:{part}/{PARTS}")])
-            }
-        }
+    /// Returns the first test of `stage` that fails with these mutants. Skips those in `passed`, and adds to them.
+    pub fn run(&self, stage: Stage<'_>, mutants: &[&Mutant], passed: &mut Vec<Test>) -> Result<Option<Test>> {
+        let (all, argument) = match stage {
+            Stage::Package(name) => (format!("package(={name})"), "--test-threads=3".to_owned()),
+            Stage::Others(part) => (OTHER_TESTS.to_owned(), format!("--partition=hash:{part}/{PARTS}")),
+        };
+        let skipped: String =
+            self.left_out.iter().chain(&*passed).map(|test| format!(" - {}", test.filter())).collect();
+        let log =
+            self.nextest(stage, mutants, &format!("({all}){skipped}"), &[&argument, "--no-tests=pass"])?;
+        passed.extend(tests_with(&["PASS"], &log));
+        Ok(tests_with(&FAILURES, &log).next())
     }
 
     /// Returns whether `test` fails with these mutants if it runs alone.
     pub fn fails(&self, stage: Stage<'_>, mutants: &[&Mutant], test: &Test) -> Result<bool> {
-        Ok(self.nextest(stage, mutants, &test.filter(), &[])?.is_some())
+        let log = self.nextest(stage, mutants, &test.filter(), &[])?;
+        Ok(tests_with(&FAILURES, &log).next().is_some())
     }
 
     /// Returns whether `test` passes without mutants.
@@ -99,13 +102,8 @@ impl<'a> Suite<'a> {
         self.left_out.push(test);
     }
 
-    fn nextest(
-        &self,
-        stage: Stage<'_>,
-        mutants: &[&Mutant],
-        filter: &str,
-        args: &[&str],
-    ) -> Result<Option<Test>> {
+    /// Returns the output of a run.
+    fn nextest(&self, stage: Stage<'_>, mutants: &[&Mutant], filter: &str, args: &[&str]) -> Result<String> {
         let mut cargo = match stage {
             Stage::Package(_) => {
                 let mut shell = Command::new("sh");
@@ -116,26 +114,22 @@ impl<'a> Suite<'a> {
         };
         cargo.env("TMPDIR", self.tree.clean_up()?);
         self.tree.turn_on(mutants)?;
-        let filter = self
-            .left_out
-            .iter()
-            .fold(format!("({filter})"), |rest, test| format!("{rest} - {}", test.filter()));
-        cargo.args(["nextest", "run", "--profile=mutants", "--filterset", &filter]).args(args);
+        cargo.args(["nextest", "run", "--profile=mutants", "--filterset", filter]).args(args);
         cargo.arg("--binaries-metadata").arg(&self.binaries).arg("--cargo-metadata").arg(&self.metadata);
         let ran = self.tree.enter(&mut cargo).output()?;
-        let log = String::from_utf8_lossy(&ran.stderr);
-        match (ran.status.code(), first_failure(&log)) {
-            (Some(0), _) => Ok(None),
-            (Some(TEST_FAILED), Some(test)) => Ok(Some(test)),
-            _ => Err(format!("{cargo:?}: {}\n{log}", ran.status).into()),
+        let log = String::from_utf8_lossy(&ran.stderr).into_owned();
+        if ran.status.success() || tests_with(&FAILURES, &log).next().is_some() {
+            Ok(log)
+        } else {
+            Err(format!("nextest: {}\n{log}", ran.status).into())
         }
     }
 }
 
-/// Finds the first line like `FAIL [ 2.288s] (185/2318) BINARY TEST` in the output of nextest.
-fn first_failure(log: &str) -> Option<Test> {
-    log.lines().find_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
-        ["FAIL" | "TIMEOUT" | "SIGABRT" | "SIGBUS" | "SIGSEGV" | "SIGKILL", .., binary, name] => {
+/// Returns the tests with one of these results, from nextest's lines like `FAIL [ 2.288s] (185/2318) BINARY TEST`.
+fn tests_with(results: &[&str], log: &str) -> impl Iterator<Item = Test> {
+    log.lines().filter_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
+        [result, .., binary, name] if results.contains(&result) => {
             Some(Test { binary: binary.to_owned(), name: name.to_owned() })
         }
         _ => None,
