@@ -8,9 +8,10 @@ mod tree;
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::time::Duration;
 
 use sample::Mutant;
-use suite::{PARTS, Stage, Suite};
+use suite::{PARTS, Stage, Suite, Test};
 use tree::Tree;
 
 use crate::dist::tools::{cargo, output, write};
@@ -20,7 +21,7 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 const USAGE: &str = "cargo xtask mutants --seed N [--count N] [--only TEXT]...
 
 Plants random bugs in a copy of the core, and prints which test catches each. Ignored tests do not take part. The results
-and the changes of the survivors are also written to target/mutants/seed-N.txt. Needs pkill, and
+and the changes of the survivors are also written to target/mutants/seed-N.txt. Needs Linux with pkill, and
 `cargo install --locked cargo-mutants cargo-nextest`.
 
   --seed N      selects the sample
@@ -112,15 +113,13 @@ impl Trial<'_> {
         Ok(survivors)
     }
 
-    /// Runs `stage` with all `mutants` at once, and returns those that make no test fail. A failure counts if it repeats
-    /// with one mutant, and not without it.
+    /// Runs `stage` with all `mutants` at once, and returns those that make no test fail.
     fn survivors<'m>(&mut self, stage: Stage<'_>, mut mutants: Vec<&'m Mutant>) -> Result<Vec<&'m Mutant>> {
         let mut passed = Vec::new();
         while !mutants.is_empty()
             && let Some(test) = self.suite.run(stage, &mutants, &mut passed)?
         {
-            let at = bisect(&mutants, |half| self.suite.fails(stage, half, &test))?;
-            if self.suite.fails(stage, &mutants[at..=at], &test)? && self.suite.is_reliable(stage, &test)? {
+            if let Some(at) = self.culprit(stage, &mutants, &test)? {
                 self.record(&format!("caught    {}\n            by {test}", mutants.remove(at).name));
             } else {
                 self.record(&format!("left out  {test}, whose failure no single mutant explains"));
@@ -128,6 +127,16 @@ impl Trial<'_> {
             }
         }
         Ok(mutants)
+    }
+
+    /// Returns the position of a mutant with which `test` fails again, provided that it passes without mutants.
+    fn culprit(&mut self, stage: Stage<'_>, mutants: &[&Mutant], test: &Test) -> Result<Option<usize>> {
+        let Some(usual) = self.suite.usual_time(stage, test)? else { return Ok(None) };
+        // Many tests fail only after they have waited for minutes.
+        let fails =
+            |mutants: &[&Mutant]| self.suite.fails(stage, mutants, test, 3 * usual + Duration::from_secs(5));
+        let at = bisect(mutants, fails)?;
+        Ok(fails(&mutants[at..=at])?.then_some(at))
     }
 
     fn record(&mut self, line: &str) {

@@ -1,8 +1,9 @@
 //! Runs the tests of the copy through `cargo nextest`, with chosen mutants turned on.
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 use super::Result;
 use super::sample::Mutant;
@@ -15,8 +16,11 @@ pub const PARTS: usize = 8;
 /// How nextest reports a failed test.
 const FAILURES: [&str; 6] = ["FAIL", "TIMEOUT", "SIGABRT", "SIGBUS", "SIGSEGV", "SIGKILL"];
 
+/// The exit code of `timeout`.
+const TIMED_OUT: i32 = 124;
+
 /// Ends a test of the core that allocates in an endless loop, before the machine runs out of memory.
-const MEMORY_LIMIT: &str = "ulimit -d 4000000 && exec \"$@\"";
+const MEMORY_LIMIT: &str = "--data=4000000000";
 
 /// The simulator has had its turn. `tidy` would object to the switches, and the tools hardly run the core.
 const OTHER_TESTS: &str = "not package(/^balsa-(sim|xtask|torture|bench)$/)";
@@ -53,8 +57,8 @@ pub struct Suite<'a> {
     /// With these two files, nextest need not ask cargo before each run.
     binaries: PathBuf,
     metadata: PathBuf,
-    /// Tests that have passed without a mutant.
-    reliable: BTreeSet<Test>,
+    /// Of tests that have passed without a mutant.
+    times: BTreeMap<Test, Duration>,
     left_out: Vec<Test>,
 }
 
@@ -67,7 +71,7 @@ impl<'a> Suite<'a> {
             &metadata,
             output(tree.enter(cargo().args(["metadata", "--format-version=1", "--all-features"])))?,
         )?;
-        Ok(Suite { tree, binaries, metadata, reliable: BTreeSet::new(), left_out: Vec::new() })
+        Ok(Suite { tree, binaries, metadata, times: BTreeMap::new(), left_out: Vec::new() })
     }
 
     /// Returns the first test of `stage` that fails with these mutants. Skips those in `passed`, and adds to them.
@@ -78,24 +82,25 @@ impl<'a> Suite<'a> {
         };
         let skipped: String =
             self.left_out.iter().chain(&*passed).map(|test| format!(" - {}", test.filter())).collect();
-        let log =
-            self.nextest(stage, mutants, &format!("({all}){skipped}"), &[&argument, "--no-tests=pass"])?;
+        let args = ["--filterset", &format!("({all}){skipped}"), &argument, "--no-tests=pass"];
+        let log = self.nextest(stage, mutants, Duration::ZERO, &args)?;
         passed.extend(tests_with(&["PASS"], &log));
         Ok(tests_with(&FAILURES, &log).next())
     }
 
-    /// Returns whether `test` fails with these mutants if it runs alone.
-    pub fn fails(&self, stage: Stage<'_>, mutants: &[&Mutant], test: &Test) -> Result<bool> {
-        let log = self.nextest(stage, mutants, &test.filter(), &[])?;
-        Ok(tests_with(&FAILURES, &log).next().is_some())
+    /// Returns how long `test` takes without mutants, or `None` if it fails.
+    pub fn usual_time(&mut self, stage: Stage<'_>, test: &Test) -> Result<Option<Duration>> {
+        let start = Instant::now();
+        if !self.times.contains_key(test) && !self.fails(stage, &[], test, Duration::ZERO)? {
+            self.times.insert(test.clone(), start.elapsed());
+        }
+        Ok(self.times.get(test).copied())
     }
 
-    /// Returns whether `test` passes without mutants.
-    pub fn is_reliable(&mut self, stage: Stage<'_>, test: &Test) -> Result<bool> {
-        if !self.reliable.contains(test) && !self.fails(stage, &[], test)? {
-            self.reliable.insert(test.clone());
-        }
-        Ok(self.reliable.contains(test))
+    /// Returns whether `test` fails with these mutants if it runs alone, or takes longer than a `limit` above zero.
+    pub fn fails(&self, stage: Stage<'_>, mutants: &[&Mutant], test: &Test, limit: Duration) -> Result<bool> {
+        let log = self.nextest(stage, mutants, limit, &["--filterset", &test.filter()])?;
+        Ok(tests_with(&["PASS"], &log).next().is_none())
     }
 
     pub fn leave_out(&mut self, test: Test) {
@@ -103,22 +108,25 @@ impl<'a> Suite<'a> {
     }
 
     /// Returns the output of a run.
-    fn nextest(&self, stage: Stage<'_>, mutants: &[&Mutant], filter: &str, args: &[&str]) -> Result<String> {
-        let mut cargo = match stage {
-            Stage::Package(_) => {
-                let mut shell = Command::new("sh");
-                shell.args(["-c", MEMORY_LIMIT, "sh"]).arg(cargo().get_program());
-                shell
-            }
-            Stage::Others(_) => cargo(),
-        };
-        cargo.env("TMPDIR", self.tree.clean_up()?);
+    fn nextest(
+        &self,
+        stage: Stage<'_>,
+        mutants: &[&Mutant],
+        limit: Duration,
+        args: &[&str],
+    ) -> Result<String> {
+        let mut command = Command::new("timeout");
+        command.args(["--foreground", &limit.as_secs().to_string()]);
+        if let Stage::Package(_) = stage {
+            command.args(["prlimit", MEMORY_LIMIT]);
+        }
+        command.env("TMPDIR", self.tree.clean_up()?);
         self.tree.turn_on(mutants)?;
-        cargo.args(["nextest", "run", "--profile=mutants", "--filterset", filter]).args(args);
-        cargo.arg("--binaries-metadata").arg(&self.binaries).arg("--cargo-metadata").arg(&self.metadata);
-        let ran = self.tree.enter(&mut cargo).output()?;
+        command.arg(cargo().get_program()).args(["nextest", "run", "--profile=mutants"]).args(args);
+        command.arg("--binaries-metadata").arg(&self.binaries).arg("--cargo-metadata").arg(&self.metadata);
+        let ran = self.tree.enter(&mut command).output()?;
         let log = String::from_utf8_lossy(&ran.stderr).into_owned();
-        if ran.status.success() || tests_with(&FAILURES, &log).next().is_some() {
+        if matches!(ran.status.code(), Some(0 | TIMED_OUT)) || tests_with(&FAILURES, &log).next().is_some() {
             Ok(log)
         } else {
             Err(format!("nextest: {}\n{log}", ran.status).into())
