@@ -234,6 +234,32 @@ fn nested_buckets_that_share_bytes_are_an_error() {
     assert!(matches!(opened, Err(Error::Damaged { .. })));
 }
 
+/// Without a limit, such a file could overflow the stack.
+#[test]
+fn buckets_nest_only_to_a_limit() {
+    for (depth, is_valid) in [(40, true), (60, false)] {
+        let mut image = Vec::new();
+        inline_bucket(&mut image, &[]);
+        for _ in 0..depth {
+            let mut outer = vec![0; 16 + 16 + 16 + 1 + image.len()];
+            leaf(&mut outer[16..], 0, &[(1, b"b", &image)]);
+            image = outer;
+        }
+        let (disk, opts) = (MemDisk::new(0), Options { page_size: 16384, ..Options::default() });
+        drop(Backend::open(Arc::new(disk.clone()), Path::new(FILE), opts.clone()).unwrap());
+        let mut file = image_of(&disk);
+        leaf(&mut file[4 * 16384..][..16384], 4, &[(1, b"lease", &image)]);
+        // A file of Go etcd has no fingerprints.
+        [192, 16384 + 192].into_iter().for_each(|at| set(&mut file, at, &[0; 8]));
+        let error = Backend::open(Arc::new(disk_with(&file)), Path::new(FILE), opts).err();
+        let error = error.map(|error| error.to_string());
+        assert!(
+            error.as_ref().map_or(is_valid, |text| !is_valid && text.contains("too deeply")),
+            "{error:?}"
+        );
+    }
+}
+
 fn inline_bucket(image: &mut Vec<u8>, records: &[(u32, &[u8], &[u8])]) {
     image.resize(16 + 16 + records.len() * 32, 0);
     leaf(&mut image[16..], 0, records);

@@ -174,6 +174,16 @@ fn defragmentation_leaves_space_if_overwriting_takes_some() {
 }
 
 #[test]
+fn defragmentation_moves_nothing_unless_there_is_space_to_move_all() {
+    let mut records = half_deleted(12 << 20);
+    records.disk.set_copy_on_write(true);
+    records.disk.leave_free(20 << 20);
+    records.defragment();
+    assert!(matches!(records.backend.defragment_error(), Some(DefragmentError::DiskFull { .. })));
+    assert!(records.disk.left_bytes() > Some((20 << 20) - (64 << 10)), "{:?}", records.disk.left_bytes());
+}
+
+#[test]
 fn step_that_meets_a_full_disk_is_rolled_back() {
     let mut failures = 0;
     // The disk fills within each page that the defragmentation writes, including the meta pages.

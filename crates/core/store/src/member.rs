@@ -225,6 +225,8 @@ mod tests {
     fn conf_state_and_downgrade_encoding_matches_go() {
         let state = ConfState { voters: vec![3, 1], learners: vec![2], ..ConfState::default() };
         assert_eq!(state.to_json(), br#"{"voters":[3,1],"learners":[2],"auto_leave":false}"#);
+        assert_eq!(ConfState::from_json(&state.to_json()), Some(state));
+        assert_eq!(ConfState::from_json(b"{"), None);
         assert_eq!(serde_json::from_slice::<ConfState>(br#"{"voters":null}"#).unwrap(), ConfState::default());
         assert_eq!(Downgrade::default().to_json(), br#"{"target-version":"","enabled":false}"#);
     }

@@ -235,3 +235,21 @@ fn names_that_are_not_utf8_open_and_can_be_deleted() {
     assert_eq!(store.backend().get(AuthRoles, b"r\xe9").unwrap(), None);
     assert_eq!(store.backend().get(AuthUsers, b"u\xe9").unwrap().unwrap(), b"\x0a\x02u\xe9"[..]);
 }
+
+#[test]
+fn member_claims_only_its_own_alarm_and_only_if_it_is_raised() {
+    for (raised, claimed, owns) in [(1, 1, true), (2, 1, false), (2, 2, false)] {
+        let mut machine = Machine::new(Options { member_id: 1, ..Options::default() });
+        let (action, alarm) =
+            (pb::alarm_request::AlarmAction::Activate.into(), pb::AlarmType::Nospace.into());
+        let alarm = Some(pb::AlarmRequest { action, member_id: raised, alarm });
+        machine.request(&pb::InternalRaftRequest {
+            header: Some(Default::default()),
+            alarm,
+            ..Default::default()
+        });
+        assert!(!machine.store().reader().owns_nospace());
+        machine.store().claim_nospace(claimed);
+        assert_eq!(machine.store().reader().owns_nospace(), owns, "{raised} {claimed}");
+    }
+}

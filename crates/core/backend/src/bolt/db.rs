@@ -731,6 +731,30 @@ mod tests {
         assert!(matches!(open(&disk), Err(Error::Damaged { .. })), "the freelist contains a used page");
     }
 
+    #[test]
+    fn stored_freelist_that_cannot_be_true_is_refused() {
+        type List = fn(&[PageId], PageId) -> Vec<PageId>;
+        let lists: [(List, &str); 4] = [
+            (|free, _| vec![1, free[1]], "outside of the file"),
+            (|free, hwm| vec![free[1], hwm], "outside of the file"),
+            (|free, _| vec![free[1], free[1]], "not in order"),
+            (|free, _| vec![free[1], free[0]], "not in order"),
+        ];
+        for (list, reason) in lists {
+            let disk = MemDisk::new(0);
+            let mut db = open(&disk).unwrap();
+            (0..20).for_each(|n| put(&mut db, n * 100, n * 100 + 100));
+            drop(db);
+            let db = open(&disk).unwrap();
+            let hwm = db.snapshot.meta.hwm;
+            let free: Vec<PageId> = (2..hwm).filter(|page| db.freelist.is_free(*page)).collect();
+            drop(db);
+            store_freelist(&disk, free[0], &list(&free, hwm));
+            let error = open(&disk).err().expect(reason).to_string();
+            assert!(error.contains(reason), "{error}");
+        }
+    }
+
     /// bbolt panics if it rebalances the only child of a branch.
     #[test]
     fn branches_keep_two_children_when_nearly_all_records_below_them_are_deleted() {

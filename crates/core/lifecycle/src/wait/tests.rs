@@ -241,6 +241,19 @@ fn repair_goes_first_when_the_others_return() {
 }
 
 #[test]
+fn changing_leaders_cause_no_quick_series_of_restarts() {
+    let mut waiter = Waiter::new(HOLD_MS);
+    let mut restarts = |now_ms, answer| {
+        let situation =
+            Situation { repairs: true, ..situation(unusable(Finding::DamagedDatabase), &[answer]) };
+        waiter.decide(now_ms, &situation) == Action::Restart
+    };
+    assert!(!restarts(0, silent()));
+    assert!(!restarts(HOLD_MS / 10 - 1, leader(|_| ())));
+    assert!(restarts(HOLD_MS / 10, leader(|_| ())));
+}
+
+#[test]
 fn only_copy_is_salvaged_after_the_approval_of_its_preview() {
     for files in [unusable(Finding::DamagedDatabase), Files::Incomplete] {
         let mut situation = situation(files, &[]);

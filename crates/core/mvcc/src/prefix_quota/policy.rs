@@ -56,3 +56,50 @@ pub(super) fn is_exempt(account: &Account, change: Change, content: impl FnOnce(
     let common_rewrites = (limit_bytes / 200 / (old_bytes + 4096)).clamp(2, 64);
     used <= used_max && rewrites < common_rewrites + extra_rewrites
 }
+
+#[cfg(test)]
+mod tests {
+    use super::Content::{Encrypted, Other, Terminating};
+    use super::*;
+
+    /// Returns an account with a limit of 100 kB, which its live keys had filled before they freed some bytes.
+    fn account(used_bytes: u64, freed_bytes: u64) -> Account {
+        let mut account = Account::default();
+        (account.limit_bytes, account.live_bytes) = (100_000, 100_000 - 2 * freed_bytes);
+        (account.used_bytes, account.freed_bytes) = (used_bytes, freed_bytes);
+        account
+    }
+
+    #[test]
+    fn puts_get_more_rewrites_and_space_the_more_they_look_like_a_deletion() {
+        // The last size of each row is the most that may be in use before the put.
+        for (content, new_bytes, rewrites, used_bytes_max) in [
+            (Other, 1000, 2, 101_000),
+            (Other, 992, 5, 104_960),
+            (Other, 1512, 5, 107_560),
+            (Encrypted, 1007, 2, 101_007),
+            (Encrypted, 1008, 6, 198_992),
+            (Terminating, 1000, 10, 299_000),
+            (Terminating, 5096, 10, 294_904),
+            (Terminating, 992, 18, 399_008),
+        ] {
+            let passes = |used_bytes, rewrites| {
+                is_exempt(&account(used_bytes, 0), Change { old_bytes: 1000, new_bytes, rewrites }, || {
+                    content
+                })
+            };
+            assert!(passes(used_bytes_max, rewrites - 1), "{content:?} {new_bytes}");
+            assert!(!passes(used_bytes_max + 1, rewrites - 1), "{content:?} {new_bytes}");
+            assert!(!passes(used_bytes_max, rewrites), "{content:?} {new_bytes}");
+        }
+    }
+
+    #[test]
+    fn creation_and_large_growth_only_get_what_was_freed() {
+        for (content, old_bytes, growth) in [(Other, 0, 100), (Other, 1000, 514), (Terminating, 1000, 4098)] {
+            let change = Change { old_bytes, new_bytes: old_bytes + growth, rewrites: 0 };
+            let passes = |freed_bytes| is_exempt(&account(100_000, freed_bytes), change, || content);
+            assert!(passes(growth / 2) && !passes(growth / 2 - 1), "{content:?} {old_bytes}");
+        }
+    }
+}

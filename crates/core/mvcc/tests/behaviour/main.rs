@@ -11,5 +11,6 @@ mod large_delete;
 mod malformed;
 mod model;
 mod outline;
+mod quotas;
 mod ranges;
 mod watch;

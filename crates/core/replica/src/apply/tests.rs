@@ -70,6 +70,23 @@ fn slow_sync_is_no_pause_in_writes() {
 }
 
 #[test]
+fn entries_that_fill_the_buffer_may_block() {
+    let mut applier = new_applier();
+    let may_block = |applier: &Applier, count, len| {
+        let entry = Entry { data: vec![0; len].into(), ..Entry::default() };
+        applier.may_block(&ApplyJob::Entries(crate::EntryBatch::new(vec![entry; count], Index(0))))
+    };
+    let put = Some(pb::PutRequest { key: "k".into(), ..Default::default() });
+    apply(&mut applier, pb::InternalRaftRequest { put, ..Default::default() });
+    applier.commit().unwrap();
+    assert!(!may_block(&applier, 1, 3999) && may_block(&applier, 1, 4000));
+    // Entries count although they write nothing.
+    let read = pb::InternalRaftRequest { range: Some(Default::default()), ..Default::default() };
+    (0..90).for_each(|_| apply(&mut applier, read.clone()));
+    assert!(!may_block(&applier, 9, 0) && may_block(&applier, 10, 0));
+}
+
+#[test]
 fn snapshots_beyond_the_limit_are_skipped() {
     let mut applier = new_applier();
     (0..=SNAPSHOTS_MAX).for_each(|_| applier.take_snapshot());

@@ -88,6 +88,22 @@ mod tests {
     }
 
     #[test]
+    fn permissions_differ_after_a_change_of_the_user_and_after_auth_is_enabled() {
+        let before = state(5, &[("u", "hash"), ("other", "hash")]);
+        let session = before.begin_session(Identity { user: "u", revision: 5 }).expect("a session");
+        let after_change_of = |name: &str| {
+            let mut after = before.clone();
+            after.put_user(authpb::User { name: name.as_bytes().to_vec().into(), ..Default::default() });
+            after
+        };
+        assert!(after_change_of("u").differs_for(&session, &before));
+        assert!(!after_change_of("other").differs_for(&session, &before));
+        assert!(state(9, &[]).differs_for(&session, &before));
+        let disabled = AuthState { enabled: false, ..before.clone() };
+        assert!(before.differs_for(&session, &disabled) && !disabled.differs_for(&session, &before));
+    }
+
+    #[test]
     fn session_requires_current_token() {
         let state = state(5, &[("u", "hash")]);
         let begin = |user, revision| state.begin_session(Identity { user, revision });

@@ -73,6 +73,17 @@ fn impossible_snapshots_are_refused() {
 }
 
 #[test]
+fn database_that_is_newer_than_its_snapshot_must_have_its_members() {
+    let listed = members(&[1, 2], &[3]);
+    let admit =
+        |stored| Record::of(&snapshot(&listed)).admit(&Inspection { index: 11, ..database(stored, false) });
+    assert_eq!(admit(listed.clone()), Ok(listed.clone()));
+    for stored in [members(&[1, 2, 3], &[]), members(&[1, 2, 4], &[3])] {
+        assert!(admit(stored).unwrap_err().contains("other members than its snapshot"));
+    }
+}
+
+#[test]
 fn changed_limit_of_learners_does_not_change_the_past() {
     let (before, after) = (members(&[1], &[2]), members(&[1], &[2, 3]));
     let change = ConfChange {

@@ -130,6 +130,15 @@ mod tests {
     }
 
     #[test]
+    fn first_commit_writes_the_corrected_members() {
+        let disk = MemDisk::new(0);
+        make_stale(start_with_promoted_learner(&disk));
+        let mut store = restart(&disk).unwrap().store;
+        store.commit().unwrap();
+        assert!(!store::Inspection::of(store.backend()).unwrap().members.list[&LEARNER].is_learner);
+    }
+
+    #[test]
     fn without_the_snapshot_file_the_database_must_match_the_log() {
         for at in [2, 3] {
             for stale in [false, true] {
@@ -163,5 +172,9 @@ mod tests {
         let request = InternalRaftRequest { header: Some(Default::default()), ..Default::default() };
         assert!(!is_v2(&request.encode_to_vec()));
         assert!(!is_v2(b""));
+        // A request of the v3 API has a header or an id.
+        let put = InternalRaftRequest { put: Some(Default::default()), ..Default::default() };
+        assert!(!is_v2(&InternalRaftRequest { id: 1, ..put.clone() }.encode_to_vec()));
+        assert!(is_v2(&put.encode_to_vec()));
     }
 }

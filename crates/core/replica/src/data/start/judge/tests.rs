@@ -183,3 +183,45 @@ fn log_that_contradicts_itself_is_refused() {
     let error = super::damage::check_log(&log).unwrap_err().to_string();
     assert!(error.contains("ends at entry 8, but its commit index is 9"), "{error}");
 }
+
+#[test]
+fn only_a_restore_by_etcdctl_3_4_may_leave_the_term_of_the_old_cluster() {
+    for is_restored in [false, true] {
+        let disk = MemDisk::new(0);
+        let members = [store::Member { id: 1, ..Default::default() }];
+        let StartedMember { mut wal, mut store, restored, .. } =
+            data_dir(&disk).create(&Env, Ids { member: 1, cluster: 1 }, &members).unwrap();
+        restored.entries.iter().for_each(|entry| drop(apply_conf_change(&mut store, entry)));
+        store.commit().unwrap();
+        let mut backend = store.into_backend();
+        backend.put(Bucket::Meta, meta::STORAGE_VERSION.into(), "3.7.0".into());
+        backend.put(Bucket::Meta, meta::TERM.into(), 7_u64.to_be_bytes().to_vec().into());
+        backend.commit().unwrap();
+        if is_restored {
+            let conf_state = Some(raft::ConfState { voters: vec![raft::MemberId(1)], ..Default::default() });
+            wal.save_snapshot(&wal::SnapshotRecord { index: Index(1), term: Term(1), conf_state }).unwrap();
+        }
+        drop((wal, backend));
+        if is_restored {
+            restart(&disk).unwrap();
+        } else {
+            assert_refused(&disk, "another term");
+        }
+    }
+}
+
+#[test]
+fn switch_from_go_etcd_is_noted_if_it_has_had_users() {
+    for (is_of_go, auth_revision, noted) in [(true, 2_u64, 6), (true, 1, 0), (false, 2, 0)] {
+        let disk = member(1, 5, 5);
+        let mut backend = data_dir(&disk).database.open().unwrap();
+        backend.put(Bucket::Auth, "authRevision".into(), auth_revision.to_be_bytes().to_vec().into());
+        backend.commit().unwrap();
+        drop(backend);
+        if is_of_go {
+            remove_fingerprints(&disk);
+        }
+        drop(restart(&disk).unwrap());
+        assert_eq!(data_dir(&disk).database.last_switch().unwrap(), noted);
+    }
+}
