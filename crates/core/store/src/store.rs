@@ -316,6 +316,11 @@ impl Store {
             self.auth.revision,
             "readers see other permissions than entries do"
         );
+        // A member clears its own alarm by itself, so a false claim could later clear that of an operator.
+        assert!(
+            !self.shared.owns_nospace.load(Ordering::Acquire) || self.has_nospace(self.options.member_id),
+            "the member owns an alarm that is not raised"
+        );
     }
 
     /// Returns whether a defragmentation is running.

@@ -12,9 +12,11 @@ use crate::{Outcome, Response, Store};
 impl Store {
     /// Records that no operator has raised the NOSPACE alarm of `member`, if that is this member and has the alarm.
     pub fn claim_nospace(&mut self, member: u64) {
-        let is_raised =
-            self.alarms.list(pb::AlarmType::Nospace.into()).iter().any(|alarm| alarm.member_id == member);
-        self.shared.owns_nospace.store(is_raised && member == self.options.member_id, Release);
+        self.shared.owns_nospace.store(self.has_nospace(member) && member == self.options.member_id, Release);
+    }
+
+    pub(crate) fn has_nospace(&self, member: u64) -> bool {
+        self.alarms.list(pb::AlarmType::Nospace.into()).iter().any(|alarm| alarm.member_id == member)
     }
 
     pub(super) fn alarm(&mut self, r: &pb::AlarmRequest, user: &str, outcome: &mut Outcome) -> Response {
