@@ -62,6 +62,7 @@ mod tests {
         for text in ["3.7", "3.7.0", "3.7.12", "3.7.0-alpha.0"] {
             assert_eq!(Version::parse(text).map(|v| v.to_string()).as_deref(), Some("3.7.0"), "{text}");
         }
+        assert_eq!(Version::V3_7.short(), "3.7");
         for text in ["", "3", "3.x", "3.7.0.1", "3.7.x"] {
             assert_eq!(Version::parse(text), None, "{text}");
         }

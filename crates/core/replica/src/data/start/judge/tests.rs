@@ -211,6 +211,18 @@ fn only_a_restore_by_etcdctl_3_4_may_leave_the_term_of_the_old_cluster() {
 }
 
 #[test]
+fn urls_of_another_cluster_are_kept_until_they_are_cleared() {
+    let database = data_dir(&member(1, 0, 0)).database;
+    for urls in [&["http://long-name:1".to_owned(), "http://b:1".to_owned()][..], &["http://c:1".to_owned()]]
+    {
+        database.set_other_cluster_urls(urls).unwrap();
+        assert_eq!(database.other_cluster_urls().unwrap(), urls);
+    }
+    database.set_other_cluster_urls(&[]).unwrap();
+    assert!(database.other_cluster_urls().is_err());
+}
+
+#[test]
 fn switch_from_go_etcd_is_noted_if_it_has_had_users() {
     for (is_of_go, auth_revision, noted) in [(true, 2_u64, 6), (true, 1, 0), (false, 2, 0)] {
         let disk = member(1, 5, 5);
