@@ -115,7 +115,7 @@ impl World {
         for _ in 0..3 * HOSTS {
             let before = self.ledger.conf_changes();
             if !self.converge(&when, |world| world.follows_list() || world.ledger.conf_changes() > before)? {
-                return match self.has_intact_quorum() {
+                return match self.has_intact_quorum() && !self.is_change_forgotten() {
                     true => Err(format!(
                         "the intact voters are a quorum, but make no progress: {}",
                         self.describe_members()

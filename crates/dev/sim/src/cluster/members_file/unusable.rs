@@ -130,6 +130,18 @@ impl World {
         voters.iter().filter(|voter| **voter != id && self.is_intact(**voter)).count() > voters.len() / 2
     }
 
+    /// Returns whether the intact members are a quorum only after a change whose commit none of them knows. A commit index
+    /// is not synced, so a power loss can take it, and they must then wait for the earlier voters.
+    pub fn is_change_forgotten(&self) -> bool {
+        self.members.iter().filter(|(id, _)| self.is_intact(**id)).all(|(_, member)| {
+            member.process.as_ref().map(|process| process.node().raft()).is_some_and(|raft| {
+                let voters = raft.conf_state().voters;
+                let intact = voters.iter().filter(|id| self.is_intact(id.0)).count();
+                raft.applied_index() == raft.committed() && intact <= voters.len() / 2
+            })
+        })
+    }
+
     /// Returns whether no change of the members is under way, which flipped bits could falsify.
     pub fn may_flip_bits(&self) -> bool {
         self.follows_list() && self.remaining_members().iter().all(|id| self.is_intact(*id))
