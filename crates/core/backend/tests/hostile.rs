@@ -266,6 +266,18 @@ fn inline_bucket(image: &mut Vec<u8>, records: &[(u32, &[u8], &[u8])]) {
 }
 
 #[test]
+fn check_goes_on_after_the_first_finding() {
+    let mut image = valid_image();
+    for n in [20, 301] {
+        let at = image.windows(17).rposition(|bytes| bytes == key(n)).unwrap();
+        set(&mut image, at, &key(n + 2));
+    }
+    reseal(&mut image);
+    let findings = Reader::open(&disk_with(&image), Path::new(FILE)).unwrap().read().check();
+    assert_eq!(findings.len(), 2, "{findings:?}");
+}
+
+#[test]
 fn keys_out_of_order_are_found_when_a_checked_file_is_opened() {
     let mut image = valid_image();
     let (low, high) = (key(201), key(202));

@@ -225,6 +225,42 @@ fn log_has_an_intact_end_after_a_start_on_a_full_disk() {
 }
 
 #[test]
+fn log_without_entries_has_an_intact_end() {
+    let disk = Arc::new(MemDisk::new(0));
+    disk.create_dir_all(Path::new("/member"), 0o700).unwrap();
+    // The ids of a member and of its cluster.
+    let ids = [0x08, 1, 0x10, 2];
+    Wal::create(disk.clone(), dir(), &ids, SMALL_SEGMENTS).unwrap().close().unwrap();
+    assert!(!wal::LogScan::read(&*disk, dir()).unwrap().has_damaged_end);
+}
+
+#[test]
+fn noise_ends_the_log_unless_a_record_follows_it() {
+    // The second begins with the type and the checksum of a record.
+    for (after_length, is_damaged) in [([0xaa; 8], false), ([0x08, 2, 0x10, 1, 0x1a, 2, 0, 0], true)] {
+        let (disk, _, mut wal) = create_wal(SMALL_SEGMENTS);
+        wal.append(Some(&state(1, 1)), &[entry(1, 1, vec![7; 30])]).unwrap();
+        wal.close().unwrap();
+        let path = dir().join("0000000000000000-0000000000000000.wal");
+        let mut bytes = [0; 2048];
+        disk.open(&path, Open::read()).unwrap().read_exact_at(&mut bytes, 0).unwrap();
+        let end = (bytes.iter().rposition(|byte| *byte != 0).unwrap() as u64 + 1).next_multiple_of(8);
+        disk.open(&path, Open::write()).unwrap().write_at(&[[0; 8], after_length].concat(), end).unwrap();
+        let opened = Wal::open(disk, dir(), &Default::default(), SMALL_SEGMENTS);
+        assert_eq!(opened.is_err(), is_damaged, "{:?}", opened.err());
+    }
+}
+
+#[test]
+fn full_disk_is_told_from_other_errors() {
+    let (_, mem, mut wal) = create_wal(SMALL_SEGMENTS);
+    mem.leave_free(0);
+    let mut save = |index| wal.append(None, &[entry(index, 1, vec![7; 100_000])]).and_then(|_| wal.sync());
+    assert!(save(1).unwrap_err().is_disk_full());
+    assert!(!Error::Poisoned.is_disk_full());
+}
+
+#[test]
 fn next_segment_is_named_after_a_snapshot_beyond_the_entries() {
     let (disk, _, mut wal) = create_wal(SMALL_SEGMENTS);
     wal.append(Some(&state(1, 900)), &[]).unwrap();

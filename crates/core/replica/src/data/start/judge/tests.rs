@@ -223,6 +223,28 @@ fn urls_of_another_cluster_are_kept_until_they_are_cleared() {
 }
 
 #[test]
+fn loss_is_forgotten_only_after_a_commit_in_a_later_term() {
+    // The log has committed entries of term 2.
+    for (term, leader, is_kept) in [(1, 2, false), (2, 2, true), (3, 2, true), (1, 0, true)] {
+        let disk = member(3, 5, 5);
+        let loss = raft::Loss { term: Term(term), leader: raft::MemberId(leader), index: Index(20) };
+        data_dir(&disk).database.update_log_status(|status| status.loss = Some(loss)).unwrap();
+        drop(restart(&disk).unwrap());
+        let findings = data_dir(&disk).database.stored_findings().unwrap();
+        assert_eq!(findings.contains(&crate::Finding::LostEntries), is_kept, "{loss:?}");
+    }
+}
+
+#[test]
+fn advice_names_the_member_as_one_word() {
+    let database = data_dir(&MemDisk::new(0)).database.of_member("my member");
+    assert_eq!(
+        crate::data::advice::replace_command(database.member_name()),
+        r"etcdctl member replace my\ member"
+    );
+}
+
+#[test]
 fn switch_from_go_etcd_is_noted_if_it_has_had_users() {
     for (is_of_go, auth_revision, noted) in [(true, 2_u64, 6), (true, 1, 0), (false, 2, 0)] {
         let disk = member(1, 5, 5);
