@@ -10,4 +10,4 @@ resources:
 images:
   - name: balsa
     newName: balsa # for example registry.example.com/balsa
-    newTag: 0.1.5
+    newTag: 0.1.6
