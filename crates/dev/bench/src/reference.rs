@@ -47,12 +47,14 @@ pub fn is_balsa(binary: &Path) -> Result<bool> {
         .contains("Balsa Version"))
 }
 
-/// Returns the version that a server prints for `--version`, for example `3.5.1`.
+/// Returns the version that a server prints for `--version`, for example `3.5.1`. For Balsa, that is its own
+/// release, not the one of etcd that it announces.
 pub fn version(binary: &Path) -> Result<String> {
     let output = Command::new(binary).arg("--version").output();
     let output = output.map_err(|e| format!("{}: {e}", binary.display()))?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    let version = text.lines().find_map(|line| line.strip_prefix("etcd Version: "));
+    let after = |label: &str| text.lines().find_map(|line| line.strip_prefix(label));
+    let version = after("Balsa Version: ").or_else(|| after("etcd Version: "));
     Ok(version
         .ok_or_else(|| format!("unexpected output of {} --version: {text}", binary.display()))?
         .trim()
