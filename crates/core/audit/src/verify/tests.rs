@@ -261,7 +261,7 @@ fn apply(change: &Change, files: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let split_into_files = |bytes: &[u8], at: usize, by: isize| {
         let mut start = 0;
         let cut = |end: &usize| {
-            let end = if *end > at { end.strict_add_signed(by) } else { *end };
+            let end = if *end > at { end.checked_add_signed(by).unwrap() } else { *end };
             let part = bytes[start..end].to_vec();
             start = end;
             part
