@@ -128,7 +128,7 @@ fn damaged_value_is_repaired_instead_of_overwritten() {
     cluster.stop(2);
     cluster.members[2].flags.push("--auto-repair".into());
     cluster.restart(2);
-    wait_gone(&cluster, 0, "damaged value");
+    wait_gone(&cluster, 0, "has a damaged value");
     assert_eq!(cluster.ctl(2, &["get", "a", "--print-value-only", "--consistency=s"]).trim(), VALUE);
 }
 
@@ -147,7 +147,7 @@ fn damaged_member_beside_go_members_is_replaced() {
 
     let printed = command(&cluster, 0, "m3 has a damaged value", "member replace");
     replace(&mut cluster, 2, &printed);
-    wait_gone(&cluster, 0, "damaged value");
+    wait_gone(&cluster, 0, "has a damaged value");
 }
 
 #[test]
