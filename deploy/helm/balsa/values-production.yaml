@@ -2,9 +2,9 @@
 replicaCount: 3
 podAntiAffinity: hard
 
-# Only the backup or this value keeps members that have lost all volumes from starting an empty cluster. Uncomment it
-# once the cluster runs. `helm upgrade` implies it, but Argo CD and `helm template` do not.
-# clusterState: existing
+# With Argo CD or `helm template`, give the day of the installation. After that day, pods that have lost all volumes wait
+# instead of starting an empty cluster. `helm install` needs no date.
+# bootstrapUntil: YYYY-MM-DD
 
 persistence:
   # A member that rejoins keeps its old files beside the new ones.

@@ -4,8 +4,12 @@
 replicaCount: 3
 # Makes only the first pods members, to stage a shrink. 0 means all pods.
 memberCount: 0
-# "new" lets members that are all empty bootstrap a cluster, and "existing" forbids that. The default is "new" for an
-# installation and "existing" for an upgrade. With Argo CD or `helm template`, set "existing" once the cluster runs.
+# Pods that are all empty may bootstrap a cluster until this time, such as 2027-02-05T12:00:00Z, or until the end of this
+# day in UTC, such as 2027-02-05. By default, they may for an hour after `helm install`, or until the first upgrade.
+# With Argo CD or `helm template`, the default has no end, so set this value.
+bootstrapUntil: ""
+# "existing" forbids a bootstrap, so that empty pods wait for data. Changing it to "new" permits one for an hour, unless
+# bootstrapUntil is set. The default is "new" for an installation and until bootstrapUntil, and otherwise "existing".
 clusterState: ""
 # The code for disaster recovery that the logs offer after the loss of most or all volumes, or damage to the only one.
 rescue: ""
@@ -31,7 +35,7 @@ imagePullSecrets: []
 
 # Kubernetes does not let these values change after the installation. README.md shows how to grow the volumes.
 persistence:
-  # Without persistence, a member loses its data with its pod, and the default of clusterState is always "new".
+  # Without persistence, a member loses its data with its pod, and by default empty pods may always bootstrap.
   enabled: true
   # Choose a class of SSDs, because each write waits for an fsync. Empty means the default class, and "-" none.
   storageClass: ""

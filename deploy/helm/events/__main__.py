@@ -26,6 +26,7 @@ INDEPENDENT = {
     "tls-later": "switches TLS on in a running cluster",
     "salvage": "damages the database of a lone pod, and confirms the salvage",
     "wrong-image": "corrects an installation that has failed for its image",
+    "late-start": "permits a bootstrap after its time has passed, and then loses all volumes",
 }
 
 
@@ -93,6 +94,7 @@ def select(arguments: argparse.Namespace) -> dict[str, Callable[[Stage], None]]:
         "tls-later": upgrades.switch_tls_on,
         "salvage": mishaps.salvage_lone_pod,
         "wrong-image": mishaps.correct_image,
+        "late-start": mishaps.start_late,
     }
     return {name: actions[name] for name in names}
 

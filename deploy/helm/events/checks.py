@@ -71,7 +71,8 @@ def check_cluster(release: Release) -> list[Pod]:
 
 def check_peer_urls(release: Release) -> None:
     """Fails unless each member has only the URL that the members file lists."""
-    listed = set(release.get(f"configmaps/{release.name}-members")["data"]["members"].split())
+    file = release.get(f"configmaps/{release.name}-members")["data"]["members"]
+    listed = set(re.sub(r"#.*", "", file).split())
     members = release.client.call(release.pods()[0].address, "cluster/member/list", {"linearizable": True})["members"]
     stored = {f"{member.get('name')}={url}" for member in members for url in member["peerURLs"]}
     require(stored == listed, f"the peer URLs are {stored} instead of {listed}")

@@ -1,5 +1,7 @@
 """Pods that cannot start, and the upgrades that mend them."""
 
+from datetime import UTC, datetime, timedelta
+
 from . import backups, checks, contents
 from .node import IMAGE
 from .release import Release
@@ -57,3 +59,22 @@ def correct_image(stage: Stage) -> None:
         release.apply()
         state = release.get("configmaps/balsa-members")["data"]["cluster-state"]
         require(state == "existing", f"the state of the running cluster is still '{state}'")
+
+
+def start_late(stage: Stage) -> None:
+    release = stage.release()
+    with stage.step("install", release):
+        release.apply(bootstrapUntil="2021-01-01")
+        checks.wait_idle(release, "the value 'bootstrapUntil'")
+        containers = [pod.container_id for pod in release.pods()]
+
+    with stage.step("permit", release):
+        release.apply(bootstrapUntil=(datetime.now(UTC) + timedelta(hours=1)).isoformat(timespec="seconds"))
+        checks.wait_serving(release)
+        require([pod.container_id for pod in release.pods()] == containers, "the new time has restarted a pod")
+
+    # Like the first revision of any release after an hour, this one has the state "new" and a time that has passed.
+    with stage.step("roll-back-and-lose-all", release):
+        release.roll_back(1)
+        release.lose_volumes(release.pods())
+        checks.wait_idle(release, "the value 'bootstrapUntil'")

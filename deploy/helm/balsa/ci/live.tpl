@@ -1,14 +1,19 @@
-{{/* Replaces templates/_live.tpl in CI. It reads the objects from live.yaml, and the state of each pod from pods.txt. */}}
+{{/*
+Replaces templates/_live.tpl in CI. It reads the objects from live.yaml, and the state of each pod from pods.txt.
+A state may end with @ and the time at which the pod was created.
+*/}}
 {{- define "balsa.live" -}}
 {{- $files := (first .).Files }}
-{{- $objects := dict }}
-{{- range $files.Get "live.yaml" | splitList "\n---\n" }}
+{{- $objects := dict "StatefulSet/" (dict "items" list) }}
+{{- range $files.Get "live.yaml" | splitList "\n---\n" | compact }}
   {{- $object := fromYaml . }}
   {{- $_ := set $objects (print $object.kind "/" $object.metadata.name) $object }}
 {{- end }}
 {{- $statuses := include "mock.podStatuses" . | fromYaml }}
 {{- range $ordinal, $state := $files.Get "pods.txt" | trim | splitList " " | compact }}
-  {{- $_ := set $objects (printf "Pod/balsa-%d" $ordinal) (dict "status" (get $statuses $state)) }}
+  {{- $parts := split "@" $state }}
+  {{- $metadata := dict "creationTimestamp" ($parts._1 | default "2020-01-01T00:00:00Z") }}
+  {{- $_ := set $objects (printf "Pod/balsa-%d" $ordinal) (dict "metadata" $metadata "status" (get $statuses $parts._0)) }}
 {{- end }}
 {{- get $objects (print (index . 2) "/" (last .)) | default dict | toJson }}
 {{- end }}
@@ -20,6 +25,9 @@ pulling:
   containerStatuses: [{name: etcd, state: {waiting: {reason: ImagePullBackOff}}, lastState: {}, restartCount: 0}]
 crashed:
   containerStatuses: [{name: etcd, state: {waiting: {reason: CrashLoopBackOff}}, lastState: {terminated: {exitCode: 1}}}]
+waiting:
+  conditions: [{type: Ready, status: "False"}]
+  containerStatuses: [{name: etcd, state: {running: {startedAt: "2026-03-01T17:00:00Z"}}}]
 ready:
   conditions: [{type: Ready, status: "True"}]
   containerStatuses: [{name: etcd, state: {running: {startedAt: "2026-03-01T17:00:00Z"}}}]

@@ -116,36 +116,6 @@ kubectl -n {{ .Release.Namespace }} delete pod -l {{ $selector }}
 {{- get $root.Values.tls (print $port "Secret") | default (printf "%s-%s-tls" (include "balsa.fullname" $root) $port) }}
 {{- end }}
 
-{{/* Without persistence, there are no volumes to wait for. */}}
-{{- define "balsa.clusterState" -}}
-{{- if .Values.clusterState }}
-  {{- .Values.clusterState }}
-{{- else if or .Release.IsInstall (not .Values.persistence.enabled) (include "balsa.hasNeverStarted" .) -}}
-  new
-{{- else -}}
-  existing
-{{- end }}
-{{- end }}
-
-{{/* Not empty if the cluster may still bootstrap and has pods, but etcd has started in none, as with a wrong image. */}}
-{{- define "balsa.hasNeverStarted" -}}
-{{- if eq (include "balsa.liveConfigMap" . | fromJson | dig "data" "cluster-state" "") "new" }}
-  {{- $hasPods := false }}
-  {{- $hasStarted := false }}
-  {{- range $ordinal := until 7 }}
-    {{- with include "balsa.livePod" (list $ $ordinal) | fromJson }}
-      {{- $hasPods = true }}
-      {{- range dig "status" "containerStatuses" list . }}
-        {{- if and (eq .name "etcd") (or (.state).running (.state).terminated .lastState .restartCount) }}
-          {{- $hasStarted = true }}
-        {{- end }}
-      {{- end }}
-    {{- end }}
-  {{- end }}
-  {{- if and $hasPods (not $hasStarted) }}true{{ end }}
-{{- end }}
-{{- end }}
-
 {{/* Not empty if there are pods, and none is ready. */}}
 {{- define "balsa.isDown" -}}
 {{- $states := list }}
@@ -214,8 +184,10 @@ storageClass: {{ hasKey .spec "storageClassName" | ternary (.spec.storageClassNa
 {{- end }}
 {{- end }}
 
+{{/* The live members file, without comments. */}}
 {{- define "balsa.liveMembers" -}}
-{{ include "balsa.liveConfigMap" . | fromJson | dig "data" "members" "" | trim }}
+{{- $members := include "balsa.liveConfigMap" . | fromJson | dig "data" "members" "" }}
+{{- regexReplaceAll " *#.*" $members "" | trim }}
 {{- end }}
 
 {{- define "balsa.liveMemberCount" -}}

@@ -1,4 +1,4 @@
-{{/* The pod template. It must not depend on the size, clusterState or rescue, because each change restarts all pods. */}}
+{{/* The pod template. Each change restarts all pods, so it must not depend on the size, clusterState, bootstrapUntil or rescue. */}}
 {{- define "balsa.pod" -}}
 metadata:
   labels:
