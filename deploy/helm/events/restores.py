@@ -54,7 +54,6 @@ def write_late_key(release: Release) -> int:
 
 
 def from_snapshot(stage: Stage) -> None:
-    arguments = "snapshot restore - --bump-revision=$(date +%s)000 --mark-compacted < snapshot.db"
     source = stage.release(namespace_suffix="-from")
     target = stage.release()
 
@@ -72,7 +71,7 @@ def from_snapshot(stage: Stage) -> None:
         target.prepare_password(source.client.password)
         target.apply(clusterState="existing")
         target.writer.acknowledged = saved_keys.copy()
-        restore(target, arguments)
+        restore(target, "snapshot restore - < snapshot.db")
         check_restored(target, seen_revision)
 
     # The second restore of one snapshot must also exceed the revisions that followed the first.
@@ -81,7 +80,8 @@ def from_snapshot(stage: Stage) -> None:
         target.lose_volumes(target.pods())
         with target.writer.paused():
             target.writer.acknowledged = saved_keys.copy()
-        restore(target, arguments)
+        bump = f"--bump-revision=$(({seen_revision}+1000000000)) --mark-compacted"
+        restore(target, f"snapshot restore - {bump} < snapshot.db")
         check_restored(target, seen_revision)
 
 
