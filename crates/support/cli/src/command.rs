@@ -86,7 +86,7 @@ pub struct UsageError {
 /// Descends the tree as long as `args` contain names of commands. Returns the command found and the other arguments.
 ///
 /// # Errors
-/// The first word is not a command.
+/// The first word is not a command. [`parse`] reports an unknown subcommand.
 pub fn find<R>(root: &'static Command<R>, args: &[Bytes]) -> Result<(Path<R>, Vec<Bytes>), UsageError> {
     let mut path: Path<R> = vec![root];
     let mut args = args.to_vec();
@@ -94,7 +94,7 @@ pub fn find<R>(root: &'static Command<R>, args: &[Bytes]) -> Result<(Path<R>, Ve
         let word = String::from_utf8_lossy(&args[at]);
         let Some(next) = child(path[path.len() - 1], &word) else {
             if path.len() == 1 {
-                return Err(unknown_command_error(root, &word));
+                return Err(unknown_command_error(&path, &word));
             }
             break;
         };
@@ -139,11 +139,11 @@ fn child<R>(parent: &'static Command<R>, word: &str) -> Option<&'static Command<
     }
 }
 
-fn unknown_command_error<R>(root: &'static Command<R>, word: &str) -> UsageError {
-    let tool = root.name();
+fn unknown_command_error<R>(path: &[&'static Command<R>], word: &str) -> UsageError {
+    let tool = full_name(path);
     let mut text = format!("unknown command {} for \"{tool}\"", golang::quote(word));
     let lower = word.to_lowercase();
-    let suggestions: Vec<_> = root
+    let suggestions: Vec<_> = path[path.len() - 1]
         .subcommands
         .iter()
         .filter(|command| !command.hidden)
@@ -195,12 +195,17 @@ pub fn parse<R: Copy>(root: &'static Command<R>, args: &[Bytes]) -> Result<Parse
     let mut flags = Flags::new(flags_of(&path));
     let rest = flags.parse(&rest).map_err(usage_error)?;
     let command = path[path.len() - 1];
-    match command.run {
-        Some(run) if !flags.is_on("help") => {
+    match (command.run, rest.first()) {
+        _ if flags.is_on("help") => Ok(Parsed::Help(path)),
+        (Some(run), _) => {
             (command.check)(&rest).and_then(|()| flags.check_required()).map_err(usage_error)?;
             Ok(Parsed::Run(run, flags, rest))
         }
-        _ => Ok(Parsed::Help(path)),
+        // Go prints the help and succeeds, so a script would believe that its command has run.
+        (None, Some(word)) if word != "help" => {
+            Err(unknown_command_error(&path, &String::from_utf8_lossy(word)))
+        }
+        (None, _) => Ok(Parsed::Help(path)),
     }
 }
 
@@ -276,6 +281,26 @@ mod tests {
             find_in("gt"),
             "unknown command \"gt\" for \"tool\"\n\nDid you mean this?\n\tget\n\tput\n\nRun 'tool --help' for usage."
         );
+    }
+
+    #[test]
+    fn unknown_subcommand_fails() {
+        let error = parse(&ROOT, &words("endpoint statsu")).err().unwrap();
+        assert_eq!(
+            error.text,
+            "unknown command \"statsu\" for \"tool endpoint\"\n\nDid you mean this?\n\tstatus\n"
+        );
+        assert_eq!(error.hint, "Run 'tool endpoint --help' for usage.");
+        for line in ["endpoint", "endpoint help", "endpoint statsu --help"] {
+            assert!(matches!(parse(&ROOT, &words(line)), Ok(Parsed::Help(_))), "{line}");
+        }
+    }
+
+    #[test]
+    fn items_of_a_list_may_be_quoted() {
+        let line = words(r#"get --endpoints="a:1","b,c" --endpoints=d,"e""f""#);
+        let Ok(Parsed::Run((), flags, _)) = parse(&ROOT, &line) else { panic!("not parsed") };
+        assert_eq!(flags.list("endpoints"), ["a:1", "b,c", "d", "e\"f"]);
     }
 
     #[test]

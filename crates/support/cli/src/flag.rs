@@ -115,9 +115,11 @@ impl Flags {
         golang::parse_duration(self.text(name)).unwrap_or_default()
     }
 
-    /// Returns the items of a list.
+    /// Returns the items of a list. As in Go, a list is a record of CSV, so its items may be quoted.
     pub fn list(&self, name: &str) -> Vec<String> {
-        self.text(name).split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect()
+        let mut reader = csv::ReaderBuilder::new().has_headers(false).from_reader(self.text(name).as_bytes());
+        let record = reader.records().flatten().next().unwrap_or_default();
+        record.iter().map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect()
     }
 
     /// Validates and sets a value.
