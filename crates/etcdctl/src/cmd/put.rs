@@ -35,14 +35,7 @@ async fn put(mut call: Call) -> Result<(), Failure> {
     let request = request(&call.flags, &call.args)?;
     let session = call.session().await?;
     let response = session.client.put(request).await?;
-    session.show(&Output::Put(&response))?;
-
-    if call.args.len() > 2 && std::io::stderr().is_terminal() {
-        eprintln!(
-            "Hint: only the first word after the key was stored; if the value has spaces, put it in quotes"
-        );
-    }
-    Ok(())
+    session.show(&Output::Put(&response))
 }
 
 /// Converts flags and arguments to a request. Also used by `txn`.
@@ -50,6 +43,12 @@ pub fn request(flags: &Flags, args: &[Bytes]) -> Result<PutRequest, Failure> {
     let key = args.first().ok_or_else(too_few_args_error)?.clone();
     if flags.is_on("ignore-value") && args.len() > 1 {
         return Err(Failure::args("put command needs only 1 argument when 'ignore-value' is set"));
+    }
+    if args.len() > 2 {
+        return Err(Failure::args(format!(
+            "put command takes a key and one value, but got {} arguments; if the value has spaces, put it in quotes",
+            args.len()
+        )));
     }
     let value = match args.get(1) {
         _ if flags.is_on("ignore-value") => Bytes::new(),
