@@ -92,6 +92,13 @@ impl KeepAlive {
         }
     }
 
+    /// Notes that the lease lasts for `seconds` from `start` on, and returns that time.
+    pub(crate) fn confirm(&mut self, start: Instant, seconds: i64) -> Duration {
+        let ttl = Duration::from_secs(seconds.unsigned_abs()).min(TTL_MAX);
+        self.expiry = start + ttl;
+        ttl
+    }
+
     /// Sends a renewal when it is due. Returns `None` if the stream has ended.
     fn renew(&mut self) -> BoxFuture<'_, Result<Option<LeaseKeepAliveResponse>, Error>> {
         Box::pin(async move {
@@ -104,8 +111,7 @@ impl KeepAlive {
             let renewed = self.send().await;
             match &renewed {
                 Ok(Some(response)) => {
-                    let ttl = Duration::from_secs(response.ttl.unsigned_abs()).min(TTL_MAX);
-                    self.expiry = sent_at + ttl;
+                    let ttl = self.confirm(sent_at, response.ttl);
                     self.due = sent_at + (ttl / 3).max(PAUSE_MIN);
                 }
                 Ok(None) => {}

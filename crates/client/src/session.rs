@@ -34,9 +34,11 @@ impl Session {
     /// The lease cannot be granted.
     pub async fn open(client: &Client, ttl: i64) -> Result<Session, Error> {
         let client = client.clone().with_timeout(None);
-        let lease = client.lease_grant(LeaseGrantRequest { ttl, id: 0 }).await?.id;
+        let granted = client.lease_grant(LeaseGrantRequest { ttl, id: 0 }).await?;
+        let lease = granted.id;
         let (sender, expired) = watch::channel(false);
         let mut renewals = client.lease_keep_alive(lease);
+        renewals.confirm(tokio::time::Instant::now(), granted.ttl);
         let renewal_task = tokio::spawn(async move {
             while let Ok(Some(_)) = renewals.next().await {}
             // The send fails if the session has been dropped.

@@ -18,6 +18,7 @@ mod members;
 mod new_file;
 mod past;
 mod print;
+mod process_tree;
 mod screen;
 mod signals;
 mod words;

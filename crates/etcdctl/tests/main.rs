@@ -8,6 +8,7 @@ mod diagnosis;
 mod discovery;
 mod guides;
 mod input;
+mod lock;
 mod ls_import;
 mod mistakes;
 mod recovery;

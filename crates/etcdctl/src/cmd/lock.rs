@@ -3,18 +3,18 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
 use bytes::Bytes;
-use client::{QueueKey, Session};
+use client::{Client, QueueKey, Session};
 use futures_util::FutureExt;
-use proto::etcdserverpb::ResponseHeader;
+use proto::etcdserverpb::{ResponseHeader, WatchCreateRequest};
 
-use super::watch::{child, exit_text, run_child, spawn_text};
+use super::watch::{child, exit_text, spawn_text};
 use crate::call::{self, Call};
 use crate::command::{Command, DEFAULTS};
 use crate::failure::{Failure, code};
 use crate::flag::{Kind, flag};
 use crate::print::Output;
 use crate::signals::Signals;
-use crate::{help, log};
+use crate::{help, log, process_tree};
 
 /// TTL in seconds if the flag is invalid.
 const FALLBACK_TTL_SECONDS: i64 = 60;
@@ -26,7 +26,14 @@ pub static COMMAND: Command = Command {
     usage: "lock <lockname> [exec-command arg1 arg2 ...]",
     group: help::CONCURRENCY,
     about: "Hold a named lock while a command runs, or until interrupted",
-    flags: &[flag("ttl", Kind::Int, "10", "seconds until the lock of a crashed client is released")],
+    details: "Hold a named lock while a command runs, or until interrupted.\n\n\
+              If the lease of the lock ends, the command gets SIGTERM, and SIGKILL ten seconds later.",
+    flags: &[flag(
+        "ttl",
+        Kind::Int,
+        "10",
+        "seconds until the lock of a crashed or disconnected client is released",
+    )],
     run: Some(|call| Box::pin(lock(call))),
     ..DEFAULTS
 };
@@ -58,7 +65,10 @@ async fn lock(mut call: Call) -> Result<(), Failure> {
         match &call.args[1..] {
             [] => contender.hold(&connection, &own_key).await,
             // Signals do not release the lock while the child process runs. A terminal sends them to the child too.
-            command => run(command, &own_key, &header).await,
+            command => {
+                let lost = lease_ended(&connection.client, &session, &own_key);
+                run(command, &own_key, &header, lost).await
+            }
         }
     };
     let outcome = holding.await;
@@ -133,14 +143,54 @@ fn ttl(call: &Call) -> i64 {
     }
 }
 
-async fn run(command: &[Bytes], own_key: &QueueKey, header: &ResponseHeader) -> Result<(), Failure> {
+/// Waits until the lease of the session is gone, or its last confirmed TTL has passed. Returns which of the two.
+async fn lease_ended(client: &Client, session: &Session, own_key: &QueueKey) -> &'static str {
+    // The next renewal would show a revocation only after a third of the TTL. A command may also delete the key itself.
+    let is_gone = async {
+        let (key, start_revision) = (own_key.key.clone(), own_key.revision + 1);
+        let mut changes =
+            client.watch(WatchCreateRequest { key, start_revision, ..WatchCreateRequest::default() });
+        while let Ok(Some(_)) = changes.next().await {
+            if client.lease_keep_alive_once(session.lease()).await.is_ok_and(|lease| lease.ttl <= 0) {
+                return true;
+            }
+        }
+        false
+    };
+    tokio::select! {
+        true = is_gone => "has expired or was revoked",
+        () = session.expired() => "could not be renewed within its TTL",
+    }
+}
+
+/// Runs the command, and ends it when the lock is `lost`.
+async fn run(
+    command: &[Bytes],
+    own_key: &QueueKey,
+    header: &ResponseHeader,
+    lost: impl Future<Output = &'static str>,
+) -> Result<(), Failure> {
     let mut process = child(command);
     process
         .env("ETCD_LOCK_KEY", OsStr::from_bytes(&own_key.key))
         .env("ETCD_LOCK_REV", header.revision.to_string());
-    match run_child(process).await {
-        Ok(status) if status.success() => Ok(()),
-        Ok(status) => Err(Failure::new(status.code().unwrap_or(KILLED), exit_text(status))),
-        Err(error) => Err(Failure::new(code::GENERAL, spawn_text(&command[0], &error))),
+    let mut process = cli::file_limit::with_inherited(|| process.spawn())
+        .map_err(|error| Failure::new(code::GENERAL, spawn_text(&command[0], &error)))?;
+
+    let status = tokio::select! {
+        biased;
+        status = process.wait() => status?,
+        cause = lost => {
+            eprintln!(
+                "The lease of the lock {cause}, so another client may hold the lock. Sending SIGTERM to the command. \
+                 To outlast longer outages, raise --ttl."
+            );
+            process_tree::terminate(&mut process).await?;
+            return Err(Failure::new(code::GENERAL, "session expired"));
+        }
+    };
+    match status.success() {
+        true => Ok(()),
+        false => Err(Failure::new(status.code().unwrap_or(KILLED), exit_text(status))),
     }
 }

@@ -1,0 +1,57 @@
+//! `etcdctl lock` with a command that loses its lock.
+#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
+
+use std::fs;
+use std::path::Path;
+
+use cluster::reference::balsa;
+use cluster::{Cluster, Setup, eventually, process};
+
+const ETCDCTL: &str = env!("CARGO_BIN_EXE_etcdctl");
+
+/// Runs a script under a lock, and calls `meanwhile` once it runs. Returns the exit code and stderr.
+fn lock(ttl: u32, script: &str, meanwhile: impl FnOnce(&Cluster)) -> (i32, String) {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(Setup::new(&balsa(Path::new(ETCDCTL)), 1, dir.path())).unwrap();
+    let mut command = process::command(ETCDCTL);
+    command.current_dir(dir.path()).env("CTL", ETCDCTL).env("ETCDCTL_ENDPOINTS", cluster.endpoints());
+    command.args([
+        "lock",
+        &format!("--ttl={ttl}"),
+        "job",
+        "--",
+        "sh",
+        "-c",
+        &format!("touch runs; {script}"),
+    ]);
+
+    let child = process::capture_in_process_group(&mut command).spawn().unwrap();
+    eventually("the command runs", || fs::exists(dir.path().join("runs")).unwrap());
+    meanwhile(&cluster);
+    // The output ends only when all processes of the script have ended.
+    let output = process::finish(child).unwrap();
+    (output.status.code().unwrap(), String::from_utf8(output.stderr).unwrap())
+}
+
+#[test]
+fn command_and_its_children_end_when_the_lease_is_revoked() {
+    let (code, stderr) =
+        lock(3600, r#""$CTL" lease revoke "${ETCD_LOCK_KEY#job/}"; sleep 3600; true"#, |_| ());
+    assert!(
+        code == 1 && stderr.contains("has expired or was revoked") && stderr.contains("--ttl"),
+        "{stderr}"
+    );
+}
+
+#[test]
+#[ignore = "slow: waits for SIGKILL"]
+fn command_that_ignores_sigterm_is_killed_after_the_ttl_has_passed() {
+    let (code, stderr) =
+        lock(2, "trap '' TERM; sleep 3600; true", |cluster| cluster.members[0].signal("STOP"));
+    assert!(code == 1 && stderr.contains("could not be renewed within its TTL"), "{stderr}");
+}
+
+#[test]
+fn command_may_release_its_lock_early() {
+    assert_eq!(lock(60, r#""$CTL" del "$ETCD_LOCK_KEY"; sleep 0.5"#, |_| ()), (0, String::new()));
+}
