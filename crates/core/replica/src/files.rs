@@ -18,7 +18,7 @@ use crate::mutation::InjectedMutation;
 const HELD_BYTES_MAX: u64 = 64 * SEGMENT_BYTES_MAX;
 /// The default of `--max-wals`. An operator who has raised it gets that many segments, whatever room they leave.
 const SEGMENTS_DEFAULT: usize = 5;
-/// With less free space, no segment is held.
+/// With less free space, no segment is held on a large volume.
 const HOLD_FREE_BYTES_MIN: u64 = 1 << 30;
 
 /// Work for [`SnapshotFiles`].
@@ -200,7 +200,11 @@ impl SnapshotFiles {
                 self.is_short_of_room = true;
             }
             FileJob::Purge => (self.purges_log, self.purges_snapshots) = (true, true),
-            FileJob::Hold(index) => self.held = index,
+            FileJob::Hold(index) => {
+                self.held = index;
+                // The database may need the room that the backup has released.
+                self.purges_log |= self.is_short_of_room;
+            }
             FileJob::HoldForFollowers(hold) => {
                 (self.followers, self.purges_log) = (hold, true);
                 if hold.first.is_none() {
@@ -267,7 +271,9 @@ impl SnapshotFiles {
         let fewest = if self.keep.segments > SEGMENTS_DEFAULT { self.keep.segments } else { 1 };
         let keep = wanted.min(fitting.max(fewest));
         self.is_short_of_room = keep < wanted;
-        if keep == 0 || free_bytes < HOLD_FREE_BYTES_MIN {
+        // Held segments leave room for all that is written until the next purge.
+        let free_bytes_min = HOLD_FREE_BYTES_MIN.min(volume.bytes / 4).max(volume.reserve_bytes(false));
+        if keep == 0 || free_bytes < free_bytes_min {
             return Ok(keep);
         }
 
@@ -340,10 +346,11 @@ impl SnapshotFiles {
 mod tests {
     use super::*;
 
-    #[test]
-    fn segments_take_about_half_of_the_room_that_the_database_leaves() {
-        const MB: u64 = 1_000_000;
-        let (disk, dir) = (Arc::new(disk::MemDisk::new(0)), Path::new("/wal"));
+    const MB: u64 = 1_000_000;
+
+    /// Returns a volume of 64 MB with 30 entries of 1 MB.
+    fn small_volume(dir: &Path) -> Arc<disk::MemDisk> {
+        let disk = Arc::new(disk::MemDisk::new(0));
         disk.set_volume_bytes(64 * MB);
         let mut wal = Wal::create(disk.clone(), dir, b"id", wal::Options::default()).unwrap();
         for index in 1..=30 {
@@ -352,6 +359,32 @@ mod tests {
                 .unwrap();
         }
         wal.close().unwrap();
+        disk
+    }
+
+    #[test]
+    fn small_volume_holds_entries_for_the_backup_until_the_database_needs_the_room() {
+        let dir = Path::new("/wal");
+        let disk = small_volume(dir);
+        let database = disk.open(Path::new("/db"), disk::Open::create(0o600)).unwrap();
+        let keep = Retention { segments: 5, snapshots: 0 };
+        let mut files = SnapshotFiles::new(disk.clone(), dir.into(), dir.into(), keep, Index(0));
+        files.push(FileJob::Hold(Some(Index(1))));
+        let kept = [0, 20 * MB].map(|database_bytes| {
+            database.set_len(database_bytes).unwrap();
+            files.push(FileJob::Purge);
+            while files.next_step().is_some() {
+                files.step().unwrap();
+            }
+            Wal::segments_from(&*disk, dir, Index(0)).unwrap()
+        });
+        assert_eq!(kept, [31, 22]);
+    }
+
+    #[test]
+    fn segments_take_about_half_of_the_room_that_the_database_leaves() {
+        let dir = Path::new("/wal");
+        let disk = small_volume(dir);
         let database = disk.open(Path::new("/db"), disk::Open::create(0o600)).unwrap();
         let purge = |segments, database_bytes| {
             database.set_len(database_bytes).unwrap();

@@ -53,6 +53,10 @@ pub trait Source {
     fn random(&mut self) -> Result<[u8; 32], Error>;
     /// Returns whether the member leads.
     fn is_leader(&self) -> bool;
+    /// Returns whether no other voter could continue the backup.
+    fn is_only_voter(&self) -> bool {
+        false
+    }
     /// Returns whether the database is known to differ from that of another member.
     fn differs(&self) -> bool;
     /// Returns whether the database may become a base. A member with unreadable pages can still ship its log.
@@ -365,7 +369,7 @@ impl Shipper {
         }
         let turns = u64::from(!self.is_responsible(source))
             + 2 * u64::from(source.differs())
-            + 4 * u64::from(leaves_gap);
+            + 4 * u64::from(leaves_gap && !source.is_only_voter());
         if has_passed(Some(awaited_ms), standby_ms.saturating_mul(turns), steady_ms) {
             match self.head {
                 Some(_) => self.goal = Some(now),

@@ -163,9 +163,9 @@ impl Shipper {
         found: Found,
     ) -> Result<(), Error> {
         // A store that keeps nothing must not get a new base in each round.
-        if self.is_deputy
-            || !has_passed(self.timeline_begun_ms, self.policy.check_interval_ms(), source.steady_ms())
-        {
+        let has_gap = found.index.is_some() && source.is_only_voter();
+        let pause_ms = if has_gap { self.policy.interval_ms } else { self.policy.check_interval_ms() };
+        if self.is_deputy || !has_passed(self.timeline_begun_ms, pause_ms, source.steady_ms()) {
             return Ok(());
         }
         source.linearize()?;

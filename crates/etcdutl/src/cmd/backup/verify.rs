@@ -51,6 +51,7 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     };
     let mut texts = Vec::from_iter(problems.iter().map(|problem| printable(&problem.to_string())));
     texts.extend(restore_problem.clone());
+    let end = restored.as_ref().ok().map(|restored| restored.mark);
     let (reached_text, reached_json) =
         restored.ok().map(|restored| moment::describe(&restored.span, restored.mark)).unzip();
     if is_json {
@@ -64,12 +65,13 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
         println!("{json}");
     } else {
         println!("checked bases: {bases}, replayed entries: {entries}");
-        if let Some(reached) = reached_text {
+        if let Some(reached) = &reached_text {
             println!("a restore reaches {reached}");
         }
         texts.iter().for_each(|problem| println!("problem: {problem}"));
-        if texts.is_empty() {
-            println!("no problems found");
+        // A backup whose uploads have stopped looks like that of an idle cluster.
+        if let Some(end) = end.filter(|_| texts.is_empty()) {
+            println!("no problems found up to revision {} of {}", end.revision, moment::utc(end.time_ms));
         }
     }
 

@@ -6,6 +6,7 @@ use backup::{Mark, Status};
 use serde::Serialize;
 
 use super::Backup;
+use super::state::BackupState;
 
 #[derive(Serialize)]
 struct Restorable {
@@ -32,9 +33,27 @@ pub struct Health {
     index: u64,
     has_base: bool,
     is_shipping: bool,
+    /// Whether changes wait for an upload that is overdue.
+    has_stopped: bool,
     failures: u64,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     other_histories: Vec<OtherHistory>,
+}
+
+/// Members that do not ship look at the backup every three intervals, and take over after two more.
+const LAG_INTERVALS_MAX: u32 = 8;
+/// Single uploads may fail or be slow.
+const STUCK_MAX: Duration = Duration::from_secs(5);
+
+fn has_stopped(backup: &Backup, has_base: bool) -> bool {
+    let interval = backup.engine.config().backup.interval;
+    let lag = Duration::from_secs_f64(backup.state.lag_seconds());
+    let stuck_ms =
+        backup.state.progress.lock().stuck_ms.map_or(0, |since_ms| BackupState::steady_ms() - since_ms);
+    let is_stuck = Duration::from_millis(stuck_ms) > interval.saturating_add(STUCK_MAX);
+    // The first base of a large database takes long.
+    let is_overdue = has_base && lag > interval.saturating_mul(LAG_INTERVALS_MAX).saturating_add(STUCK_MAX);
+    is_stuck && lag > interval || is_overdue
 }
 
 pub fn of(backup: &Backup) -> Health {
@@ -58,6 +77,7 @@ pub fn of(backup: &Backup) -> Health {
         index,
         has_base: base_ms.is_some(),
         is_shipping,
+        has_stopped: has_stopped(backup, base_ms.is_some()),
         failures: backup.metrics.balsa_backup_failures_total.get(),
         other_histories: others.collect(),
     }

@@ -34,8 +34,10 @@ use state::BackupState;
 const OBJECT_BYTES: usize = 4 << 20;
 /// About 280 MB a month.
 const SAMPLE_BYTES: usize = 32 << 10;
-/// Time between two looks at the growth of the WAL.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Time between two looks at the growth of a WAL with long segments.
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(250);
+/// A burst of writes takes at least this long for each byte.
+const BURST_SECONDS_PER_BYTE: f64 = 2e-9;
 /// Time that a stopping member has to ship its last entries.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -203,9 +205,12 @@ fn ship(backup: &Backup, remote: &Remote, stopping: &mpsc::Receiver<()>) -> Resu
     shipper.resume(note.carryover.clone(), BackupState::steady_ms());
     let wal_bytes = || engine.stats().metrics.etcd_disk_wal_write_bytes_total.get();
     let growth_bytes = round_growth_bytes(engine);
+    // A small volume keeps about twenty segments, so the backup must notice a burst within the first eight.
+    let poll_interval =
+        Duration::from_secs_f64(16.0 * growth_bytes * BURST_SECONDS_PER_BYTE).min(POLL_INTERVAL_MAX);
     let (mut due, mut round_bytes) = (Instant::now(), growth_bytes);
     loop {
-        let pause = due.saturating_duration_since(Instant::now()).min(POLL_INTERVAL);
+        let pause = due.saturating_duration_since(Instant::now()).min(poll_interval);
         let is_stopping = stopping.recv_timeout(pause) != Err(RecvTimeoutError::Timeout);
         if wal_bytes() >= round_bytes {
             round_bytes = wal_bytes() + growth_bytes;

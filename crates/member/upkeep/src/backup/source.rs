@@ -73,6 +73,10 @@ impl Source for MemberSource<'_> {
         self.engine.leadership().is_leader()
     }
 
+    fn is_only_voter(&self) -> bool {
+        self.engine.store().members().voters().eq([self.engine.id()])
+    }
+
     fn differs(&self) -> bool {
         let alarms = self.engine.store().alarms().list(AlarmType::Corrupt.into());
         let data_status = self.engine.database().data_status();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::remedy::{Remedy, offer};
-use super::{Finding, Warning, finding, responding};
+use super::{Critical, Finding, Warning, finding, responding};
 use crate::collect::Report;
 
 /// The threshold of the alert `EtcdBackupLagging`.
@@ -12,6 +12,9 @@ pub const BACKUP_LAG_MAX_S: f64 = 300.0;
 
 pub(super) fn failures(report: &Report) -> Vec<Finding> {
     let advice = "Look for \"backup\" in its log. Save a snapshot meanwhile.";
+    if let Some(stopped) = stopped_uploads(report) {
+        return vec![stopped];
+    }
     let lagging = responding(report).filter_map(|(member, responses)| {
         let metrics = responses.metrics.as_ref().ok()?;
         let what = match metrics.sum("balsa_backup_lag_seconds")? {
@@ -23,6 +26,21 @@ pub(super) fn failures(report: &Report) -> Vec<Finding> {
         Some(finding(Warning, format!("{} reports that the backup {what}.", member.name), advice))
     });
     lagging.collect()
+}
+
+/// One member that uploads is enough.
+fn stopped_uploads(report: &Report) -> Option<Finding> {
+    let backups = || responding(report).map(|(member, responses)| (member, &responses.details["backup"]));
+    if backups().any(|(_, backup)| backup["is_shipping"] == true && backup["has_stopped"] != true) {
+        return None;
+    }
+    let (member, backup) = backups().find(|(_, backup)| backup["has_stopped"] == true)?;
+    let lag_s = backup["lag_seconds"].as_f64()?;
+    Some(finding(
+        Critical,
+        format!("The uploads of the backup have stopped. It lacks the writes of the last {lag_s:.0} s."),
+        format!("Look for \"backup\" in the log of {}. Save a snapshot meanwhile.", member.name),
+    ))
 }
 
 pub(super) fn other_histories(report: &Report) -> Vec<Finding> {
