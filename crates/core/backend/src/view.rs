@@ -261,6 +261,11 @@ impl ReadTx {
         self.view.committed.covered_share()
     }
 
+    /// Returns at most how many bytes a defragmentation adds to the file, if pages are known to lack checksums.
+    pub fn growth_by_checksums(&self) -> Option<u64> {
+        self.view.committed.growth_by_checksums()
+    }
+
     /// Returns the id of the transaction that has written the committed state.
     pub fn txid(&self) -> u64 {
         self.view.committed.txid()

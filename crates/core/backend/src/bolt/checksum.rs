@@ -125,7 +125,13 @@ impl<'a> Page<'a> {
 
     /// Returns whether a rewrite may give the node its first checksum.
     pub(super) fn is_uncovered(&self) -> bool {
-        self.cover == Cover::None && self.count > 0
+        self.cover == Cover::None && self.count > 0 && !self.is_filled_by_one_record()
+    }
+
+    /// Such a leaf never gets checksums, because they [may not add a page](Cover::fits).
+    fn is_filled_by_one_record(&self) -> bool {
+        let lacks_room = |record: Range<usize>| record.end + Cover::Records.bytes(1) > self.bytes.len();
+        self.leaf && self.count == 1 && self.extent(0).is_some_and(lacks_room)
     }
 
     /// Returns whether a leaf looks like those outside of the bucket `key`, to which a damaged branch can lead.

@@ -380,6 +380,12 @@ impl Snapshot {
         findings
     }
 
+    /// See [`crate::ReadTx::growth_by_checksums`].
+    pub(crate) fn growth_by_checksums(&self) -> Option<u64> {
+        let pages = self.coverage.uncovered_pages().filter(|pages| *pages > 0)?;
+        Some(super::defragmentation::growth_by_checksums(pages) * u64::from(self.meta.page_size))
+    }
+
     /// See [`crate::ReadTx::covered_share`].
     pub(crate) fn covered_share(&self) -> Option<f64> {
         let used_pages = self.meta.hwm.saturating_sub(self.unused + 2).max(1);

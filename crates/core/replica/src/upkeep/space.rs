@@ -1,4 +1,4 @@
-//! Decides when a member defragments, and when it clears its NOSPACE alarm.
+//! Decides when a member defragments, which also adds missing checksums, and when it clears its NOSPACE alarm.
 
 use proto::etcdserverpb::AlarmType;
 use store::StoreReader;
@@ -12,6 +12,8 @@ const ROOM_MS: u64 = 2000;
 /// Pauses after a defragmentation. They double while it leaves the free space in the file.
 const RETRY_MS_MIN: u64 = 2000;
 const RETRY_MS_MAX: u64 = 120_000;
+/// Time after a start, or since there is room, at which pages get checksums. It doubles after each attempt that leaves some.
+const CHECKSUMS_MS: u64 = 10_000;
 /// Limit on the wait for a compaction. One may follow the other.
 const COMPACTION_WAIT_MS: u64 = 60_000;
 /// A defragmentation that commits nothing for this long gives up its turn. Under an alarm, so does one that takes this
@@ -29,6 +31,8 @@ pub struct SpaceLimits {
     pub free_bytes_min: u64,
     /// Time for which the space must be free. Without it, the file would shrink and grow with each compaction.
     pub free_ms_min: u64,
+    /// The free space on the volume of the database.
+    pub disk_free_bytes: u64,
 }
 
 impl SpaceLimits {
@@ -39,6 +43,7 @@ impl SpaceLimits {
             request_bytes: request_bytes_max.min(quota_bytes.unwrap_or(u64::MAX) / 4),
             free_bytes_min: 64 << 20,
             free_ms_min: 30 * 60_000,
+            disk_free_bytes: u64::MAX,
         }
     }
 
@@ -54,6 +59,8 @@ pub struct SpaceState {
     size_bytes: u64,
     free_bytes: u64,
     txid: u64,
+    /// See [`backend::ReadTx::growth_by_checksums`].
+    checksum_bytes: Option<u64>,
     is_compacting: bool,
     is_defragmenting: bool,
     /// Whether any member has the NOSPACE alarm.
@@ -69,6 +76,7 @@ impl SpaceState {
             size_bytes,
             free_bytes: size_bytes.saturating_sub(store.size_in_use_bytes()),
             txid: store.txid(),
+            checksum_bytes: store.backend().read().growth_by_checksums(),
             is_compacting: store.compaction_done() < store.compact_revision(),
             is_defragmenting,
             has_alarm: store.alarms().is_active(AlarmType::Nospace),
@@ -112,6 +120,9 @@ pub struct SpaceKeeper {
     sparse_since_ms: Option<u64>,
     /// Since when there has been room under the alarm.
     room_since_ms: Option<u64>,
+    /// Since when pages have lacked checksums for which there is room, and for how long they may.
+    uncovered_since_ms: Option<u64>,
+    uncovered_ms_max: u64,
     compacting_since_ms: Option<u64>,
     /// The last commit, and since when a defragmentation has not added one.
     txid: u64,
@@ -132,6 +143,8 @@ impl SpaceKeeper {
             clearable: None,
             sparse_since_ms: None,
             room_since_ms: None,
+            uncovered_since_ms: None,
+            uncovered_ms_max: CHECKSUMS_MS,
             compacting_since_ms: None,
             txid: 0,
             stalled_since_ms: None,
@@ -177,8 +190,10 @@ impl SpaceKeeper {
         // Under the alarm of another member, this one would raise its own with the first write.
         let is_urgent = (is_full || state.has_alarm && !has_room) && free_bytes >= size_bytes / 16;
         let is_sparse = free_bytes >= (size_bytes / 4).max(limits.free_bytes_min);
-        let is_due =
-            lasted_ms(&mut self.sparse_since_ms, is_sparse, now_ms) >= Some(limits.free_ms_min) || is_urgent;
+        let has_stayed_sparse =
+            lasted_ms(&mut self.sparse_since_ms, is_sparse, now_ms) >= Some(limits.free_ms_min);
+        let needs_checksums = self.observe_checksums(now_ms, state);
+        let is_due = has_stayed_sparse || is_urgent || needs_checksums;
         let compacting_ms = lasted_ms(&mut self.compacting_since_ms, state.is_compacting, now_ms);
         if !is_due {
             self.retry_ms = 0;
@@ -197,6 +212,18 @@ impl SpaceKeeper {
         true
     }
 
+    /// Returns whether it is time to add checksums. They must neither fill the disk nor lead to an alarm.
+    fn observe_checksums(&mut self, now_ms: u64, state: SpaceState) -> bool {
+        if state.checksum_bytes.is_none() {
+            self.uncovered_ms_max = CHECKSUMS_MS;
+        }
+        let has_room = state.checksum_bytes.is_some_and(|bytes| {
+            !self.limits.reaches(state.size_bytes + bytes, 90)
+                && disk::with_reserve(bytes) <= self.limits.disk_free_bytes
+        });
+        lasted_ms(&mut self.uncovered_since_ms, has_room, now_ms) >= Some(self.uncovered_ms_max)
+    }
+
     /// Returns what to do, given the ids and turns of the other members that have answered.
     pub fn decide(&mut self, now_ms: u64, others: &[(u64, Turn)]) -> Option<SpaceAction> {
         let others = if self.mutation.is(Mutation::TurnsIgnored) { &[] } else { others };
@@ -212,6 +239,9 @@ impl SpaceKeeper {
             (Turn::Claimed, None) => {
                 (self.sparse_since_ms, self.ended_ms) = (None, now_ms);
                 self.retry_ms = (2 * self.retry_ms).clamp(RETRY_MS_MIN, RETRY_MS_MAX);
+                if self.uncovered_since_ms.take().is_some() {
+                    self.uncovered_ms_max = self.uncovered_ms_max.saturating_mul(2);
+                }
                 return Some(SpaceAction::Defragment);
             }
             (Turn::Waiting | Turn::Claimed, _) => self.turn = Turn::Claimed,
@@ -239,6 +269,29 @@ mod tests {
 
     fn file(size_mib: u64, free_mib: u64) -> SpaceState {
         SpaceState { size_bytes: size_mib << 20, free_bytes: free_mib << 20, ..SpaceState::default() }
+    }
+
+    #[test]
+    fn checksums_are_added_ten_seconds_after_there_is_room() {
+        let uncovered = |size_mib| SpaceState { checksum_bytes: Some(20 << 20), ..file(size_mib, 0) };
+        let mut keeper = keeper(100);
+        assert!(
+            !keeper.observe(0, uncovered(75)) && !keeper.observe(60_000, uncovered(75)),
+            "the quota is too near"
+        );
+
+        let limits = keeper.limits;
+        keeper.set_limits(SpaceLimits { disk_free_bytes: 20 << 20, ..limits });
+        assert!(
+            !keeper.observe(61_000, uncovered(50)) && !keeper.observe(90_000, uncovered(50)),
+            "the disk is full"
+        );
+
+        keeper.set_limits(limits);
+        assert!(!keeper.observe(100_000, uncovered(50)) && keeper.observe(110_000, uncovered(50)));
+        assert_eq!(keeper.decide(110_000, &[]), Some(Defragment));
+        let retries = [111_000, 130_000, 131_000].map(|now_ms| keeper.observe(now_ms, uncovered(50)));
+        assert_eq!(retries, [false, false, true]);
     }
 
     fn alarmed(state: SpaceState) -> SpaceState {

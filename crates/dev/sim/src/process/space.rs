@@ -22,6 +22,7 @@ pub(crate) const QUOTA_BYTES: u64 = 256 << 10;
 /// `--auto-compaction-minimum`
 pub(crate) const HISTORY_MINIMUM_MS: u64 = 500;
 const LIMITS: SpaceLimits = SpaceLimits {
+    disk_free_bytes: u64::MAX,
     quota_bytes: Some(QUOTA_BYTES),
     request_bytes: 1 << 10,
     free_bytes_min: 32 << 10,

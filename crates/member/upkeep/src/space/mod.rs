@@ -29,6 +29,8 @@ pub struct Space {
     engine: Arc<Engine>,
     /// The answer for other members.
     turn: Mutex<Turn>,
+    /// The last measurement of the volume of the database.
+    disk_free_bytes: Mutex<u64>,
     metrics: volumes::Metrics,
     history: history::History,
 }
@@ -38,6 +40,7 @@ impl Space {
         Space {
             engine,
             turn: Mutex::default(),
+            disk_free_bytes: Mutex::default(),
             metrics: volumes::Metrics::default(),
             history: Default::default(),
         }
@@ -49,11 +52,11 @@ impl Feature for Space {
         Box::pin(async move {
             let engine = &self.engine;
             tokio::select! {
-                () = keep(engine, &self.turn), if engine.config().auto_defrag => {}
+                () = keep(&self), if engine.config().auto_defrag => {}
                 () = self.history.keep(engine) => {}
                 () = record_origin(engine) => {}
                 () = report(engine) => {}
-                () = volumes::measure(engine, &self.metrics) => {}
+                () = volumes::measure(&self) => {}
                 () = volumes::ask_voters(engine) => {}
                 () = engine.wait_stopping() => {}
             }
@@ -80,7 +83,7 @@ impl Feature for Space {
 }
 
 /// Executes the decisions of the [`SpaceKeeper`]. Never waits for the disk, so that a hung disk does not keep the turn.
-async fn keep(engine: &Arc<Engine>, turn: &Mutex<Turn>) {
+async fn keep(Space { engine, turn, disk_free_bytes, .. }: &Space) {
     let (mut keeper, start, mut work) =
         (SpaceKeeper::new(engine.id(), limits(engine)), Instant::now(), JoinSet::new());
     let now_ms = || start.elapsed().as_millis() as u64;
@@ -88,7 +91,7 @@ async fn keep(engine: &Arc<Engine>, turn: &Mutex<Turn>) {
     loop {
         tokio::time::sleep(if keeper.turn() == Turn::Idle { INTERVAL } else { TURN_INTERVAL }).await;
         work.try_join_next();
-        keeper.set_limits(limits(engine));
+        keeper.set_limits(SpaceLimits { disk_free_bytes: *disk_free_bytes.lock(), ..limits(engine) });
         let is_defragmenting = !work.is_empty() || engine.is_defragmenting();
         let must_ask =
             keeper.observe(now_ms(), SpaceState::of(engine.store(), engine.id(), is_defragmenting));

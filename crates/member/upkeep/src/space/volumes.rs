@@ -2,7 +2,6 @@
 //!
 //! A scrape only reads the last result, because a disk may hang.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use disk::{Disk, OsDisk, Volume};
@@ -11,7 +10,7 @@ use engine::metrics::{Family, Gauge};
 use futures_util::future::join_all;
 use logging as log;
 
-use super::peer;
+use super::{Space, peer};
 
 const INTERVAL: Duration = Duration::from_secs(5);
 
@@ -26,8 +25,9 @@ engine::define_metrics! {
         "The value of --quota-backend-bytes. etcd_server_quota_backend_bytes is lower if the volumes of a quorum cannot hold it.";
 }
 
-/// Keeps the limits of this member and `metrics` current, since volumes grow. Never returns.
-pub async fn measure(engine: &Arc<Engine>, metrics: &Metrics) {
+/// Keeps the limits of this member, its metrics and the free space current, since volumes grow. Never returns.
+pub async fn measure(space: &Space) {
+    let Space { engine, metrics, .. } = space;
     metrics.balsa_quota_configured_bytes.set(engine.store().quota().configured_bytes.unwrap_or(0) as f64);
     loop {
         let member = engine.clone();
@@ -38,6 +38,9 @@ pub async fn measure(engine: &Arc<Engine>, metrics: &Metrics) {
             dirs.map(|(name, volume, dir)| (name, volume, OsDisk.free_bytes(&dir)))
         };
         for (name, volume, free_bytes) in engine.background().run(work).await.into_iter().flatten() {
+            if name == "database" {
+                *space.disk_free_bytes.lock() = *free_bytes.as_ref().unwrap_or(&u64::MAX);
+            }
             if let Some(free_bytes) = free_bytes.ok().filter(|_| volume != Volume::UNKNOWN) {
                 metrics.balsa_disk_free_bytes.with(&[name]).set(free_bytes as f64);
                 metrics.balsa_disk_size_bytes.with(&[name]).set(volume.bytes as f64);
