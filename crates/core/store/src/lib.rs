@@ -17,6 +17,7 @@ mod apply;
 pub mod auth;
 pub mod check;
 mod digest;
+mod divergence;
 mod emulation;
 mod error;
 pub mod lease;

@@ -22,7 +22,7 @@ pub(crate) fn has_op(r: &pb::TxnRequest, is_match: fn(&Op) -> bool) -> bool {
     ops.any(|op| is_match(op) || matches!(op, Op::RequestTxn(nested) if has_op(nested, is_match)))
 }
 
-fn may_write(r: &pb::TxnRequest) -> bool {
+pub(crate) fn may_write(r: &pb::TxnRequest) -> bool {
     has_op(r, |op| matches!(op, Op::RequestPut(_) | Op::RequestDeleteRange(_)))
 }
 

@@ -35,6 +35,7 @@ pub(crate) struct Shared {
     pub alarms: ArcSwap<Alarms>,
     pub emulation: ArcSwap<Emulation>,
     pub owns_nospace: AtomicBool,
+    pub may_have_diverged: AtomicBool,
     /// See [`Quota::volume_limit_bytes`]. The maximum stands for `None`.
     pub volume_limit_bytes: AtomicU64,
     pub leases: Mutex<LeaseTable>,
@@ -106,6 +107,12 @@ impl StoreReader {
     #[must_use]
     pub fn emulation(&self) -> Arc<Emulation> {
         self.shared.emulation.load_full()
+    }
+
+    /// Returns whether Go etcd may have given another result to an entry that was applied since the last call.
+    #[must_use]
+    pub fn take_divergence_risk(&self) -> bool {
+        self.shared.may_have_diverged.swap(false, Ordering::AcqRel)
     }
 
     /// Returns whether the cluster version admits members of Go etcd 3.5 or 3.6.

@@ -111,6 +111,7 @@ impl Store {
             alarms: ArcSwap::new(alarms.clone()),
             emulation: ArcSwap::new(emulation.clone()),
             owns_nospace: false.into(),
+            may_have_diverged: false.into(),
             volume_limit_bytes: u64::MAX.into(),
             leases,
             storage_version: Mutex::new(storage_version),

@@ -2,11 +2,11 @@
 //!
 //! [`task`] compares the members, with the requests of [`survey`], which [`routes`] serves from the states that are
 //! pinned here. The crate `start` fetches a copy while the member is stopped. [`corruption`] has the optional checks of etcd.
-//! [`learner`] compares a learner with Go voters. [`unreadable`] names damaged values, and looks for an intact peer.
+//! [`go_voters`] compares this member with Go voters. [`unreadable`] names damaged values, and looks for an intact peer.
 
 mod compaction;
 mod corruption;
-mod learner;
+mod go_voters;
 mod members;
 mod metrics;
 mod routes;
@@ -48,7 +48,7 @@ pub struct Integrity {
     digests: WorkLimit,
     /// Index of the last comparison that had a result, and whether the member was intact.
     compared: Mutex<Option<(Index, bool)>>,
-    /// The results of [`learner`], once it has found a Go voter.
+    /// The results of [`go_voters`], once it has found a Go voter.
     go_comparisons: Mutex<Option<GoComparisons>>,
     /// Index of the last digest that this member has computed.
     digested: Mutex<Option<Index>>,

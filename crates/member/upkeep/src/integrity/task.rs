@@ -38,7 +38,7 @@ pub async fn run(integrity: &Integrity) {
         () = follow_until_repair(integrity, schedule) => integrity.needs_repair.notify_one(),
         () = check_compactions(integrity) => {}
         () = compare_after_alarms(integrity), if engine.config().auto_repair => {}
-        () = super::learner::run(integrity) => {}
+        () = super::go_voters::run(integrity) => {}
         () = super::unreadable::run(integrity) => {}
         () = poll => {}
         finding = super::members::watch(integrity) => engine.failure().contradict(finding),
@@ -120,7 +120,7 @@ async fn follow_until_repair(integrity: &Integrity, mut schedule: Schedule) {
                     // A base of the backup may be waiting for the result.
                     let is_requested = requested > *integrity.served.borrow();
                     if is_requested {
-                        super::learner::compare(integrity).await;
+                        super::go_voters::compare_learner(integrity).await;
                     }
                     integrity.served.send_replace(requested);
                 }

@@ -6,7 +6,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use cluster::reference::Version;
 use prost::Message;
-use proto::etcdserverpb as pb;
+use proto::{authpb, etcdserverpb as pb};
 use tokio::runtime::Runtime;
 
 use super::classes::{self, Class, Facts};
@@ -18,6 +18,7 @@ use crate::harness::{WAIT_MAX, balsa, client_runtime, go_etcd};
 
 /// A member that misses this many entries needs a snapshot.
 const LAG_ENTRIES: usize = 50;
+const UNUSED_ROLE: &str = "unused";
 /// In the form of variables, because older releases have no flag for the entries that a leader keeps.
 const SETTINGS: [(&str, &str); 4] = [
     ("ETCD_BCRYPT_COST", "4"),
@@ -37,6 +38,8 @@ pub struct Counts {
     pub left_out: usize,
     pub restarts: usize,
     pub snapshots: usize,
+    /// Comparisons in which a Balsa voter has found its keys equal to those of Go voters.
+    pub comparisons: usize,
 }
 
 impl std::ops::AddAssign for Counts {
@@ -46,6 +49,7 @@ impl std::ops::AddAssign for Counts {
         self.left_out += other.left_out;
         self.restarts += other.restarts;
         self.snapshots += other.snapshots;
+        self.comparisons += other.comparisons;
     }
 }
 
@@ -105,6 +109,17 @@ impl Mixed {
                 mixed.request(0, None, &action).expect("a response").expect("a new user");
             }
         }
+        // With such a role, a Balsa voter compares its keys whenever there are writes. It must never find them wrong.
+        mixed.request(0, None, &Action::AddRole(UNUSED_ROLE)).expect("a response").expect("a new role");
+        for end in 0..13 {
+            let perm =
+                authpb::Permission { perm_type: 0, key: "a".into(), range_end: vec![b'b', end].into() };
+            let grant = pb::AuthRoleGrantPermissionRequest { name: UNUSED_ROLE.into(), perm: Some(perm) };
+            mixed
+                .send(0, None, &call("Auth/RoleGrantPermission", grant))
+                .expect("a response")
+                .expect("a permission");
+        }
         if plan.begins_with_auth {
             mixed.request(0, None, &Action::Auth(true)).expect("a response").expect("authentication");
         }
@@ -112,9 +127,13 @@ impl Mixed {
     }
 
     pub fn counts(self) -> Counts {
-        let snapshots =
-            (0..3).map(|at| self.cluster.log(at).matches("received and saved database snapshot").count());
-        Counts { snapshots: snapshots.sum(), ..self.counts }
+        let count = |line: &str| (0..3).map(|at| self.cluster.log(at).matches(line).count()).sum();
+        assert_eq!(count("differ from those of the Go voters"), 0, "an equal member has stopped serving");
+        Counts {
+            snapshots: count("received and saved database snapshot"),
+            comparisons: count("equal those of a Go voter"),
+            ..self.counts
+        }
     }
 
     /// Executes a step, unless it belongs to a known class. Fails if a member does not respond.
