@@ -166,6 +166,14 @@ pub fn cluster_id(members: &[Member]) -> u64 {
     id_from_hash(&hash.finalize())
 }
 
+/// Returns the id of a cluster of these members that is restored with these `contents`. Go etcd takes [`cluster_id`]
+/// there, so that it cannot tell the restored members from the old ones, or from those of another snapshot.
+pub fn restored_cluster_id(members: &[Member], contents: &[u8]) -> u64 {
+    id_from_hash(
+        &Sha1::new().chain_update(cluster_id(members).to_be_bytes()).chain_update(contents).finalize(),
+    )
+}
+
 fn id_from_hash(sum: &[u8]) -> u64 {
     sum.iter().take(8).fold(0, |acc, byte| acc << 8 | u64::from(*byte))
 }

@@ -229,8 +229,19 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "offline",
         &[
-            "system", "cli", "terminal", "golang", "initial", "restore", "tls", "store", "mvcc", "backend",
-            "disk", "proto",
+            "system",
+            "cli",
+            "terminal",
+            "golang",
+            "initial",
+            "restore",
+            "tls",
+            "store",
+            "mvcc",
+            "backend",
+            "disk",
+            "proto",
+            "membership",
         ],
     ),
     (

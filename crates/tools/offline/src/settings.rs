@@ -18,14 +18,19 @@ pub const IDENTITY: [&str; 4] =
     ["name", "initial-cluster", "initial-cluster-token", "initial-advertise-peer-urls"];
 
 /// The settings at the top level of `--config-file`. Empty without that flag.
-pub struct MemberSettings(Vec<(String, String)>);
+#[derive(Default)]
+pub struct MemberSettings {
+    pairs: Vec<(String, String)>,
+    /// Whether [`complete`] has taken the members from `initial-cluster`, which is outdated once they have changed.
+    pub has_initial_members: bool,
+}
 
 impl MemberSettings {
     /// Reads the file.
     pub fn read(flags: &Flags) -> Result<MemberSettings, Failure> {
         let path = flags.text("config-file");
         if path.is_empty() {
-            return Ok(MemberSettings(Vec::new()));
+            return Ok(MemberSettings::default());
         }
         let invalid = |what: String| {
             Failure::args(format!(
@@ -43,7 +48,7 @@ impl MemberSettings {
         };
         let pairs =
             entries.into_iter().filter_map(|entry| Some((entry.key.to_lowercase(), text_of(entry.value)?)));
-        let settings = MemberSettings(pairs.collect());
+        let settings = MemberSettings { pairs: pairs.collect(), has_initial_members: false };
         settings
             .get("data-dir")
             .or(settings.get("name"))
@@ -53,7 +58,7 @@ impl MemberSettings {
 
     /// Returns the value of a key. As in the server, the last one counts.
     pub fn get(&self, key: &str) -> Option<&str> {
-        self.0
+        self.pairs
             .iter()
             .rfind(|(known, _)| known == key)
             .map(|(_, value)| value.as_str())
@@ -99,14 +104,25 @@ fn text_of(node: Node) -> Option<String> {
     }
 }
 
-/// Returns whether [`complete`] takes the list of members from the file.
-pub fn lists_members(flags: &Flags) -> bool {
-    flags.changed("config-file") && !flags.changed("initial-cluster")
+/// Returns the list in a members file, in the syntax of `--initial-cluster`.
+fn read_members_file(path: &str) -> Result<String, Failure> {
+    let list = fs::read(path).map_err(|error| error.to_string()).and_then(membership::List::parse);
+    let advice =
+        "correct the members-file that --config-file names, or give the members with --initial-cluster";
+    Ok(list.map_err(|error| Failure::args(format!("{path}: {error}; {advice}")))?.to_string())
 }
 
 /// Returns the flags with all values that `--config-file` has for them.
 pub fn complete(flags: &Flags) -> Result<(Flags, MemberSettings), Failure> {
-    let (settings, mut flags) = (MemberSettings::read(flags)?, flags.clone());
+    let (mut settings, mut flags) = (MemberSettings::read(flags)?, flags.clone());
+    let needs_members = flags.by_name("initial-cluster").is_some() && !flags.changed("initial-cluster");
+    if needs_members && flags.changed("config-file") {
+        // As in the server, a members file replaces `initial-cluster`.
+        match settings.get("members-file") {
+            Some(path) => set_default(&mut flags, "initial-cluster", &read_members_file(path)?)?,
+            None => settings.has_initial_members = true,
+        }
+    }
     for key in IDENTITY.into_iter().chain(["data-dir", "wal-dir"]) {
         settings.fill(&mut flags, key, key)?;
     }

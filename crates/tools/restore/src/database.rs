@@ -106,8 +106,19 @@ fn refuse_outdated_members(listed: &[Member], old: &[Member]) -> Result<(), Erro
     )))
 }
 
+/// What the log of the restored member must say about its database.
+pub struct Edited {
+    /// The revision before the bump.
+    pub revision: i64,
+    /// See [`identify`].
+    pub hash: u64,
+    /// Whether the alarm NOSPACE is kept.
+    pub has_alarm: bool,
+    pub cluster_id: u64,
+}
+
 /// Applies `log`, replaces the members of the old cluster and the position in its log, and checks the result as a start
-/// would. Returns the result of [`identify`], and whether the alarm NOSPACE is kept.
+/// would.
 pub fn edit(
     options: &Options,
     members: &[Member],
@@ -116,7 +127,7 @@ pub fn edit(
     kind: Kind,
     observer: Observer<'_>,
     cancel: &Cancel,
-) -> Result<(i64, u64, bool), Error> {
+) -> Result<Edited, Error> {
     // Errors contain the path of the original file, because the copy is discarded.
     let failed = |error| Error::database(&options.snapshot, error);
     let map_min_bytes = options.map_min_bytes;
@@ -162,18 +173,33 @@ pub fn edit(
     options
         .removed()
         .for_each(|id| backend.put(Bucket::MembersRemoved, format!("{id:x}").into(), "removed".into()));
-    let cluster_id = options.cluster_id(members);
     for member in members {
         backend.put(Bucket::Members, format!("{:x}", member.id).into(), member.to_json().into());
-        observer(Event::MemberAdded { cluster_id, member });
     }
     let position = [(schema::meta::CONSISTENT_INDEX, members.len() as u64), (schema::meta::TERM, 1)];
     for (key, value) in position {
         backend.put(Bucket::Meta, Bytes::from_static(key), Bytes::copy_from_slice(&value.to_be_bytes()));
     }
     backend.commit().map_err(failed)?;
+
+    let cluster_id = match &options.identity {
+        Some(identity) => identity.cluster_id,
+        None if options.has_go_cluster_id => initial::cluster_id(members),
+        None => {
+            let keys = hash_keys(&mut backend).map_err(|error| Error::content(&options.snapshot, error))?;
+            let contents = [revision.cast_unsigned(), options.revision_bump, keys.into()];
+            initial::restored_cluster_id(members, contents.map(u64::to_be_bytes).as_flattened())
+        }
+    };
     store::Store::inspect(backend).map_err(|error| Error::content(&options.snapshot, error))?;
-    Ok((revision, hash, kind != Kind::Built && !alarms.is_empty()))
+    members.iter().for_each(|member| observer(Event::MemberAdded { cluster_id, member }));
+    Ok(Edited { revision, hash, has_alarm: kind != Kind::Built && !alarms.is_empty(), cluster_id })
+}
+
+/// Returns a hash of the records that a read can return. It does not depend on the progress of a compaction.
+fn hash_keys(backend: &mut Backend) -> Result<u32, mvcc::Error> {
+    let hash = mvcc::Kv::open(backend)?.reader(backend).pin_keys().hash(&|| false)?;
+    Ok(hash.expect("nothing compacts the keys or cancels the hash"))
 }
 
 /// Returns the keys of the alarms of one type.

@@ -30,7 +30,7 @@ pub use self::replay::better_source;
 pub use cancel::Cancel;
 pub use error::Error;
 pub use event::{Event, Observer};
-pub use options::{Identity, Options};
+pub use options::{Identity, Options, REVISION_BUMP};
 pub use target::{snap_dir, wal_dir};
 pub use temporary::try_lock;
 pub use writer::Writer;
@@ -121,7 +121,7 @@ fn create_files(
         }
     };
     let options = &options;
-    let (revision, hash, has_alarm) =
+    let database::Edited { revision, hash, has_alarm, cluster_id } =
         database::edit(options, members, &db, log.as_deref(), kind, observer, cancel)?;
     let alarm = if has_alarm { " with the alarm NOSPACE" } else { "" };
     let description =
@@ -129,5 +129,6 @@ fn create_files(
     // Former members must get through to hear of their removal.
     let origin =
         if options.identity.is_some() { Vec::new() } else { wal::origin::encode(hash, &description) };
-    cancel.defer(|| log::create(options, members, local, &origin, &target.temporary_wal(), &snap))
+    let metadata = [wal::codec::encode_metadata(local, cluster_id), origin.into()].concat();
+    cancel.defer(|| log::create(options, members, &metadata, &target.temporary_wal(), &snap))
 }

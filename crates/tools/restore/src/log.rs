@@ -6,7 +6,7 @@ use std::sync::Arc;
 use disk::OsDisk;
 use raft::{ConfState, Index, MemberId, Snapshot, Term};
 use store::{Member, Members, v2};
-use wal::{SnapshotRecord, Wal, codec};
+use wal::{SnapshotRecord, Wal};
 
 use crate::Error;
 
@@ -14,13 +14,11 @@ use crate::Error;
 pub fn create(
     options: &crate::Options,
     members: &[Member],
-    local: MemberId,
-    origin: &[u8],
+    metadata: &[u8],
     dir: &Path,
     snap: &Path,
 ) -> Result<(), Error> {
-    let metadata = [&codec::encode_metadata(local, options.cluster_id(members)), origin].concat();
-    let mut wal = Wal::create(Arc::new(OsDisk), dir, &metadata, wal::Options::default())?;
+    let mut wal = Wal::create(Arc::new(OsDisk), dir, metadata, wal::Options::default())?;
     let voters: Vec<MemberId> = members.iter().map(|member| MemberId(member.id)).collect();
     initial::seed(&mut wal, members, voters[0])?;
     let list = members.iter().map(|member| (member.id, member.clone())).collect();

@@ -8,6 +8,9 @@ use store::Member;
 
 use crate::Error;
 
+/// The usual [`Options::revision_bump`]. It exceeds the revisions of a week with a thousand writes per second.
+pub const REVISION_BUMP: u64 = 1_000_000_000;
+
 /// What to restore, and where.
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -26,6 +29,8 @@ pub struct Options {
     pub token: String,
     /// Amount to add to the latest revision. Unless it is 0, all revisions up to the new one are marked as compacted.
     pub revision_bump: u64,
+    /// Whether the id of the cluster depends only on its members, as with Go's tool, and not on the restored contents.
+    pub has_go_cluster_id: bool,
     /// Accepts a file without a hash, such as the database of a data directory, or with a wrong one.
     pub skip_hash_check: bool,
     /// Initial size of the memory mapping of the database.
@@ -54,10 +59,6 @@ impl Options {
     /// Returns [`Error::Members`] if a URL occurs twice, or if no member has the name.
     pub fn local_member(&self) -> Result<Member, Error> {
         initial::find_member(&self.initial_members()?, &self.name).cloned().map_err(Error::Members)
-    }
-
-    pub(crate) fn cluster_id(&self, members: &[Member]) -> u64 {
-        self.identity.as_ref().map_or_else(|| initial::cluster_id(members), |identity| identity.cluster_id)
     }
 
     pub(crate) fn removed(&self) -> impl Iterator<Item = u64> {

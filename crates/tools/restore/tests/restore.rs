@@ -26,6 +26,7 @@ fn prepare(dir: &Path, alarms: &[&'static [u8]]) -> Options {
     Options {
         identity: None,
         has_stored_members: false,
+        has_go_cluster_id: true,
         snapshot,
         data_dir: dir.join("new/data"),
         wal_dir: Some(dir.join("new/log")),

@@ -13,7 +13,7 @@ use super::{Backup, moment, wants_json, work};
 use crate::{Command, file};
 
 /// The default bump is a multiple of this, so that it hardly depends on when a member is restored.
-const BUMP_UNIT: u64 = 1_000_000_000;
+const BUMP_UNIT: u64 = restore::REVISION_BUMP;
 
 pub static COMMAND: Command = Command {
     usage: "restore <url> --data-dir {output dir} [options]",
@@ -28,7 +28,6 @@ pub static COMMAND: Command = Command {
 };
 
 fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
-    let has_stored_members = offline::settings::lists_members(flags);
     let (flags, settings) = &offline::settings::complete(flags)?;
     let url = &match (args, settings.get("backup-url")) {
         ([url], _) => url.clone(),
@@ -36,8 +35,9 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
         _ => return Err(Failure::args("backup restore requires the URL of the backup")),
     };
     let (is_json, target) = (wants_json(flags)?, moment::target(flags)?);
-    let mut options = options(file::path(url), flags)?;
-    options.has_stored_members = has_stored_members;
+    let mut options = options(file::path(url), flags, settings)?;
+    // The first member gets no `--bump-revision`, and the others get the one that it has printed.
+    options.has_go_cluster_id = false;
     if options.skip_hash_check {
         return Err(Failure::args("a backup is always checked; remove --skip-hash-check"));
     }

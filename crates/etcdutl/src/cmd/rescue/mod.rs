@@ -14,9 +14,6 @@ use ::salvage::Input;
 use cli::failure::{Failure, code};
 use terminal::progress;
 
-/// Far more revisions than a member can have missed.
-const REVISION_BUMP: u64 = 1_000_000_000;
-
 /// A supervised member that cannot start holds its database only for a moment.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
 

@@ -7,12 +7,13 @@ use bytes::Bytes;
 use cli::flag::flag;
 use cli::{Failure, Flags, Kind};
 use offline::settings;
+use restore::REVISION_BUMP;
 use salvage::{Evidence, Survivor};
 
 use super::exchange::Exchange;
+use super::failure;
 use super::newest::{self, Newest};
 use super::others::{self, describe, others, refuse_living_quorum};
-use super::{REVISION_BUMP, failure};
 use crate::Command;
 use crate::cmd::backup::{ACCESS_FLAGS, TIMELINE};
 
@@ -151,6 +152,7 @@ fn options(survivor: Survivor, dir: &Path, revision_bump: u64) -> restore::Optio
         revision_bump,
         skip_hash_check: false,
         map_min_bytes: 0,
+        has_go_cluster_id: true,
         has_stored_members: false,
         identity: Some(others::exclude(survivor)),
     }

@@ -15,9 +15,10 @@ use serde_json::json;
 
 use super::exchange::Exchange;
 use super::newest::{self, Newest};
-use super::{REVISION_BUMP, failure, others};
+use super::{failure, others};
 use crate::Command;
 use crate::cmd::backup::{CLOUD_METADATA, KEY_FILE, TIMELINE, wants_json, work};
+use restore::REVISION_BUMP;
 
 /// Length of each list in the text.
 const LISTED_MAX: usize = 20;
@@ -74,7 +75,7 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
         return Ok(());
     }
     let ((mut input, _lock), mut options) =
-        (super::open(&old, flags.text("old-wal-dir"))?, options(old.clone(), flags)?);
+        (super::open(&old, flags.text("old-wal-dir"))?, options(old.clone(), flags, &settings)?);
     check_options(flags, &options, is_in_place)?;
     input.snapshot = flags.changed("snapshot").then(|| flags.text("snapshot").into());
     input.drops_lost_auth = flags.is_on("without-auth");

@@ -44,7 +44,8 @@ fn cause(clusters: &[Cluster<'_>]) -> String {
     let mistake = match clusters.iter().all(|cluster| cluster.peer_urls() == first.peer_urls()) {
         true => {
             "All list the same members, so their first starts had different values of --initial-cluster-token, an added member \
-             was started without --initial-cluster-state=existing, or a data directory is from an earlier cluster."
+             was started without --initial-cluster-state=existing, a data directory is from an earlier cluster, or they were \
+             restored from different snapshots or with different tools or flags."
         }
         false => {
             "They list different members, so their first starts had different values of --initial-cluster, a data directory is \

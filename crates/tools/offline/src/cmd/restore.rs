@@ -17,7 +17,8 @@ use signal_hook::iterator::Signals;
 use store::Member;
 
 use crate::progress::{self, Progress};
-use crate::{Command, file, log, settings};
+use crate::settings::{self, MemberSettings};
+use crate::{Command, file, log};
 
 const CALLER: &str = "cmd/restore.rs";
 
@@ -26,7 +27,10 @@ pub static COMMAND: Command = Command {
     usage: "restore <filename> --data-dir {output dir} [options]",
     about: "Creates the data directory of a member from a snapshot",
     details: "Creates the data directory of a member from a snapshot.\n\n\
-              With the filename -, the snapshot is read from standard input.",
+              With the filename -, the snapshot is read from standard input.\n\n\
+              By default, the revision is raised and marked as compacted, so that clients read everything again, and\n\
+              the cluster gets an ID that depends on the snapshot. With --bump-revision, the result is that of Go's\n\
+              etcdutl. --bump-revision=0 keeps the revision and its history.",
     flags: FLAGS,
     run: Some(run),
     ..Command::DEFAULTS
@@ -58,22 +62,21 @@ pub const FLAGS: &[Flag] = &[
         "accept a file without a hash, such as the database of a data directory, or with a wrong one",
     ),
     flag("initial-memory-map-size", Kind::Uint, "10737418240", "initial size of the memory map in bytes"),
-    flag("bump-revision", Kind::Uint, "0", "amount to add to the latest revision"),
+    flag("bump-revision", Kind::Uint, "0", "amount to add to the latest revision; 0 keeps the history"),
     flag(
         "mark-compacted",
         Kind::Bool,
         "false",
-        "compact all revisions up to the new one (required with --bump-revision)",
+        "compact all revisions up to the new one (required with a --bump-revision above 0)",
     ),
 ];
 
 fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     let [arg] = args else { return Err(Failure::args("snapshot restore requires exactly one argument")) };
-    if (flags.uint("bump-revision") > 0) != flags.is_on("mark-compacted") {
+    if flags.changed("bump-revision") && (flags.uint("bump-revision") > 0) != flags.is_on("mark-compacted") {
         return Err(Failure::args("--mark-compacted required if --revision-bump > 0"));
     }
-    let has_stored_members = settings::lists_members(flags);
-    let (flags, _) = settings::complete(flags)?;
+    let (flags, settings) = settings::complete(flags)?;
     let (path, input) = match &arg[..] {
         b"-" if io::stdin().is_terminal() => {
             return Err(Failure::args(
@@ -83,7 +86,23 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
         b"-" => ("standard input".into(), Input::Stream(Box::new(Blocking(io::stdin())))),
         _ => (file::path(arg), Input::File),
     };
-    execute(&Options { has_stored_members, ..options(path, &flags)? }, &flags, input)
+
+    let mut options = options(path, &flags, &settings)?;
+    // A script for Go's tool can also ask for the history with `--mark-compacted=false`.
+    let keeps_history = flags.changed("mark-compacted") && !flags.is_on("mark-compacted");
+    if !flags.changed("bump-revision") && !keeps_history {
+        options.revision_bump = restore::REVISION_BUMP;
+        options.has_go_cluster_id = false;
+    }
+    execute(&options, &flags, input)?;
+    if !options.has_go_cluster_id {
+        eprintln!(
+            "The revision was raised by {} and marked as compacted, so that clients read everything again.\n\
+             --bump-revision=0 keeps the history. It is needed if another host restores with Go's etcdutl or an earlier Balsa.",
+            options.revision_bump
+        );
+    }
+    Ok(())
 }
 
 /// Runs a restore that a signal cancels, and reports its progress.
@@ -166,7 +185,7 @@ fn execute_with(
 }
 
 /// Converts the flags to options, and checks that they agree on the URLs of this member.
-pub fn options(snapshot: PathBuf, flags: &Flags) -> Result<Options, Failure> {
+pub fn options(snapshot: PathBuf, flags: &Flags, settings: &MemberSettings) -> Result<Options, Failure> {
     let invalid = |text: String| Failure::new(code::GENERAL, text);
     let urls = flags.text("initial-advertise-peer-urls").split(',');
     let advertised = urls.map(Url::parse).collect::<Result<Vec<Url>, _>>().map_err(invalid)?;
@@ -183,7 +202,8 @@ pub fn options(snapshot: PathBuf, flags: &Flags) -> Result<Options, Failure> {
         token: flags.text("initial-cluster-token").to_owned(),
         revision_bump: flags.uint("bump-revision"),
         identity: None,
-        has_stored_members: false,
+        has_go_cluster_id: true,
+        has_stored_members: settings.has_initial_members,
         skip_hash_check: flags.is_on("skip-hash-check"),
         map_min_bytes: flags.uint("initial-memory-map-size"),
     };
@@ -224,7 +244,7 @@ fn report(event: Event<'_>, options: &Options, bar: &mut Option<Progress>) {
         Event::CheckStarted { total_bytes } => *bar = Some(file::scan("checking pages", total_bytes)),
         Event::CopyFinished | Event::CheckFinished => *bar = None,
         Event::Warning { text } => {
-            let warning = "the restored data may lack the last writes; for Kubernetes, use --bump-revision and --mark-compacted";
+            let warning = "the restored data may lack the last writes";
             let dir = options.snapshot.parent().unwrap_or(&options.snapshot).with_file_name("wal");
             log::warn(
                 CALLER,
@@ -271,14 +291,7 @@ fn report(event: Event<'_>, options: &Options, bar: &mut Option<Progress>) {
             ];
             log::info(CALLER, "added member", &fields);
         }
-        Event::Finished { wal_dir } => {
-            if options.revision_bump == 0 {
-                let warning = "watchers that have seen later revisions, such as those of Kubernetes, will miss changes; restart \
-                               them, or restore with --bump-revision=1000000000 --mark-compacted";
-                log::warn(CALLER, warning, &[]);
-            }
-            log::info(CALLER, "restored snapshot", &fields(options, wal_dir));
-        }
+        Event::Finished { wal_dir } => log::info(CALLER, "restored snapshot", &fields(options, wal_dir)),
     }
 }
 
