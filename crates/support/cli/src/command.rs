@@ -304,6 +304,13 @@ mod tests {
     }
 
     #[test]
+    fn list_may_have_several_lines() {
+        let line = ["get".into(), "--endpoints=a,\nb,c\nd\n".into()];
+        let Ok(Parsed::Run((), flags, _)) = parse(&ROOT, &line) else { panic!("not parsed") };
+        assert_eq!(flags.list("endpoints"), ["a", "b", "c", "d"]);
+    }
+
+    #[test]
     fn rules_of_a_command_are_checked_before_it_runs() {
         let text = |line| parse(&ROOT, &words(line)).err().map(|error| error.text);
         assert_eq!(text("defrag"), Some("required flag(s) \"data-dir\" not set".to_owned()));

@@ -115,11 +115,12 @@ impl Flags {
         golang::parse_duration(self.text(name)).unwrap_or_default()
     }
 
-    /// Returns the items of a list. As in Go, a list is a record of CSV, so its items may be quoted.
+    /// Returns the items of a list. As in Go, a list is CSV, so its items may be quoted. Go ignores all lines but the first.
     pub fn list(&self, name: &str) -> Vec<String> {
-        let mut reader = csv::ReaderBuilder::new().has_headers(false).from_reader(self.text(name).as_bytes());
-        let record = reader.records().flatten().next().unwrap_or_default();
-        record.iter().map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect()
+        let text = self.text(name).as_bytes();
+        let mut reader = csv::ReaderBuilder::new().has_headers(false).flexible(true).from_reader(text);
+        let lines = Vec::from_iter(reader.records().flatten());
+        lines.iter().flatten().map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect()
     }
 
     /// Validates and sets a value.
