@@ -9,7 +9,7 @@ use objects::{Remote, read_keys};
 
 use super::source::MemberSource;
 use super::state::BackupState;
-use super::{Backup, POLL_INTERVAL_MAX, round_growth_bytes};
+use super::{Backup, poll_interval, round_growth_bytes};
 
 /// Ends the thread when it is dropped.
 pub struct DeputyThread(Option<(mpsc::Sender<()>, JoinHandle<()>)>);
@@ -38,7 +38,7 @@ impl Drop for DeputyThread {
 fn run(backup: &Backup, remote: &Remote, stopping: &mpsc::Receiver<()>) {
     let (engine, mut source, mut round_bytes) = (&backup.engine, MemberSource::new(backup, remote), 0.0);
     let growth_bytes = round_growth_bytes(engine);
-    while stopping.recv_timeout(POLL_INTERVAL_MAX) == Err(RecvTimeoutError::Timeout) {
+    while stopping.recv_timeout(poll_interval(growth_bytes)) == Err(RecvTimeoutError::Timeout) {
         let wal_bytes = engine.stats().metrics.etcd_disk_wal_write_bytes_total.get();
         let mut slot = backup.state.deputy.lock();
         let mut is_urgent = wal_bytes >= round_bytes || engine.is_stopping();

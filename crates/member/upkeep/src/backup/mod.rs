@@ -205,9 +205,7 @@ fn ship(backup: &Backup, remote: &Remote, stopping: &mpsc::Receiver<()>) -> Resu
     shipper.resume(note.carryover.clone(), BackupState::steady_ms());
     let wal_bytes = || engine.stats().metrics.etcd_disk_wal_write_bytes_total.get();
     let growth_bytes = round_growth_bytes(engine);
-    // A small volume keeps about twenty segments, so the backup must notice a burst within the first eight.
-    let poll_interval =
-        Duration::from_secs_f64(16.0 * growth_bytes * BURST_SECONDS_PER_BYTE).min(POLL_INTERVAL_MAX);
+    let poll_interval = poll_interval(growth_bytes);
     let (mut due, mut round_bytes) = (Instant::now(), growth_bytes);
     loop {
         let pause = due.saturating_duration_since(Instant::now()).min(poll_interval);
@@ -289,6 +287,11 @@ fn publish(backup: &Backup, shipper: &mut Shipper, has_succeeded: bool) {
     progress.stuck_ms.take_if(|_| has_succeeded || status.index != before.index);
     progress.baseless_ms =
         status.base_ms.is_none().then(|| progress.baseless_ms.unwrap_or_else(BackupState::steady_ms));
+}
+
+/// A small volume keeps about twenty segments, so the backup must notice a burst within the first eight.
+fn poll_interval(round_growth_bytes: f64) -> Duration {
+    Duration::from_secs_f64(16.0 * round_growth_bytes * BURST_SECONDS_PER_BYTE).min(POLL_INTERVAL_MAX)
 }
 
 /// Returns the growth of the WAL, half a segment, at which a round begins before its time.
