@@ -112,13 +112,12 @@ async fn compare_voter(integrity: &Integrity) -> Option<Outcome> {
     if engine.database().data_status().is_damaged() {
         return None;
     }
-    let voters = go_voters(engine).await;
-    let members = engine.store().members();
-    if voters.len() > members.voters().count() / 2 {
+    let (voters, silent_count) = go_voters(engine).await;
+    let is_quorum = |count| count > engine.store().members().voters().count() / 2;
+    if is_quorum(voters.len()) {
         return Some(compare(integrity, &voters).await);
     }
-    let is_down = |id| id != engine.id() && engine.peers().active_since(raft::MemberId(id)).is_none();
-    members.voters().any(is_down).then_some(Outcome::Undecided("a voter does not respond"))
+    is_quorum(voters.len() + silent_count).then_some(Outcome::Undecided("a voter does not respond"))
 }
 
 /// A member that joins is neither a voter nor a learner until it has applied its own addition.
@@ -136,7 +135,7 @@ pub async fn compare_learner(integrity: &Integrity) {
     if !engine.is_learner() || engine.database().data_status().is_damaged() {
         return;
     }
-    let voters = go_voters(engine).await;
+    let (voters, _) = go_voters(engine).await;
     if voters.is_empty() {
         if let Some(results) = integrity.go_comparisons.lock().as_mut() {
             results.problem = Some("no Go voter responds".to_owned());
@@ -162,20 +161,23 @@ async fn compare(integrity: &Integrity, voters: &[store::Member]) -> Outcome {
     outcome
 }
 
-/// Returns the Go voters that respond, in random order, but with the leader last.
-async fn go_voters(engine: &Engine) -> Vec<store::Member> {
+/// Returns the Go voters that respond, in random order, but with the leader last. Also counts the voters that are silent.
+async fn go_voters(engine: &Engine) -> (Vec<store::Member>, usize) {
     let survey = Survey::new(engine.peers().dialer(), engine.peers().identity(), &[]).await;
     let members = engine.store().members();
     let mut voters = Vec::new();
-    for member in members.list.values() {
-        if !member.is_learner && member.id != engine.id() && survey.is_go_etcd(&member.peer_urls).await {
-            voters.push(member.clone());
+    let mut silent_count = 0;
+    for member in members.list.values().filter(|member| !member.is_learner && member.id != engine.id()) {
+        match survey.is_go_etcd(&member.peer_urls).await {
+            Some(true) => voters.push(member.clone()),
+            Some(false) => {}
+            None => silent_count += 1,
         }
     }
     let leader = engine.leadership().soft_state().leader.0;
     voters.shuffle(&mut rand::rng());
     voters.sort_by_key(|voter| voter.id == leader);
-    voters
+    (voters, silent_count)
 }
 
 async fn compare_hashes(engine: &Engine, voters: &[store::Member]) -> Outcome {

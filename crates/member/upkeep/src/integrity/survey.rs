@@ -101,15 +101,15 @@ impl<'a> Survey<'a> {
         );
     }
 
-    /// Returns whether the member at `urls` responds, but lacks the routes of Balsa.
-    pub async fn is_go_etcd(&self, urls: &[String]) -> bool {
+    /// Returns whether the member at `urls` lacks the routes of Balsa, or `None` if it does not respond.
+    pub async fn is_go_etcd(&self, urls: &[String]) -> Option<bool> {
         for url in urls {
             let Some(request) = self.request("status", Bytes::new()) else { continue };
             if let Ok(response) = self.dialer.request(url, request, RESPONSE_BYTES_MAX, TIMEOUT).await {
-                return response.status() == StatusCode::NOT_FOUND;
+                return Some(response.status() == StatusCode::NOT_FOUND);
             }
         }
-        false
+        None
     }
 
     /// Returns the status of each member that has responded.

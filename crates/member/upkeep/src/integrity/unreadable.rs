@@ -64,5 +64,5 @@ async fn finds_intact_voter(integrity: &Integrity) -> bool {
             None => silent.push(survey.is_go_etcd(&voter.peer_urls)),
         }
     }
-    join_all(silent).await.contains(&true)
+    join_all(silent).await.contains(&Some(true))
 }
