@@ -25,7 +25,6 @@ printf '\nemulatedVersion: "%s"\n' $version >> balsa.yaml
 kubectl delete -f go-etcd.yaml
 kubectl wait --for=delete --timeout=5m pod/app-etcd-0 pod/app-etcd-1 pod/app-etcd-2
 helm install balsa "$CHART" -f adopt.yaml -f balsa.yaml --wait
-for pod in app-etcd-0 app-etcd-1 app-etcd-2; do kubectl exec $pod -- etcdctl defrag --command-timeout=10m; done
 """
 GO_BACK = """
 helm uninstall balsa

@@ -14,6 +14,7 @@ const RETRY_MS_MIN: u64 = 2000;
 const RETRY_MS_MAX: u64 = 120_000;
 /// Time after a start, or since there is room, at which pages get checksums. It doubles after each attempt that leaves some.
 const CHECKSUMS_MS: u64 = 10_000;
+const CHECKSUMS_MS_MAX: u64 = 3_600_000;
 /// Limit on the wait for a compaction. One may follow the other.
 const COMPACTION_WAIT_MS: u64 = 60_000;
 /// A defragmentation that commits nothing for this long gives up its turn. Under an alarm, so does one that takes this
@@ -82,6 +83,12 @@ impl SpaceState {
             has_alarm: store.alarms().is_active(AlarmType::Nospace),
             own_alarm: OwnAlarm::of(store, id),
         }
+    }
+
+    /// With `is_suspect`, missing checksums are no reason to defragment, because wrong values would get valid ones.
+    #[must_use]
+    pub fn suspect(self, is_suspect: bool) -> SpaceState {
+        SpaceState { checksum_bytes: self.checksum_bytes.filter(|_| !is_suspect), ..self }
     }
 }
 
@@ -240,7 +247,7 @@ impl SpaceKeeper {
                 (self.sparse_since_ms, self.ended_ms) = (None, now_ms);
                 self.retry_ms = (2 * self.retry_ms).clamp(RETRY_MS_MIN, RETRY_MS_MAX);
                 if self.uncovered_since_ms.take().is_some() {
-                    self.uncovered_ms_max = self.uncovered_ms_max.saturating_mul(2);
+                    self.uncovered_ms_max = (2 * self.uncovered_ms_max).min(CHECKSUMS_MS_MAX);
                 }
                 return Some(SpaceAction::Defragment);
             }
@@ -288,6 +295,8 @@ mod tests {
         );
 
         keeper.set_limits(limits);
+        let suspect = uncovered(50).suspect(true);
+        assert!(!keeper.observe(90_000, suspect) && !keeper.observe(100_000, suspect));
         assert!(!keeper.observe(100_000, uncovered(50)) && keeper.observe(110_000, uncovered(50)));
         assert_eq!(keeper.decide(110_000, &[]), Some(Defragment));
         let retries = [111_000, 130_000, 131_000].map(|now_ms| keeper.observe(now_ms, uncovered(50)));

@@ -93,8 +93,10 @@ async fn keep(Space { engine, turn, disk_free_bytes, .. }: &Space) {
         work.try_join_next();
         keeper.set_limits(SpaceLimits { disk_free_bytes: *disk_free_bytes.lock(), ..limits(engine) });
         let is_defragmenting = !work.is_empty() || engine.is_defragmenting();
-        let must_ask =
-            keeper.observe(now_ms(), SpaceState::of(engine.store(), engine.id(), is_defragmenting));
+        let is_suspect = engine.database().data_status().is_suspect()
+            || engine.store().alarms().is_active(proto::etcdserverpb::AlarmType::Corrupt);
+        let state = SpaceState::of(engine.store(), engine.id(), is_defragmenting).suspect(is_suspect);
+        let must_ask = keeper.observe(now_ms(), state);
         *turn.lock() = keeper.turn();
         if !must_ask {
             continue;

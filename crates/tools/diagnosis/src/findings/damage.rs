@@ -166,7 +166,8 @@ pub(super) fn missing_checksums(report: &Report) -> Vec<Finding> {
         format!("A part of the database has no checksums, so damaged values there could be served: {list}.")
     });
     let advice = format!(
-        "A defragmentation adds the checksums that Go etcd does not write, unless the member is above about 80 % of its quota. {}",
+        "Go etcd writes no checksums. With --auto-defrag, a member adds them once its disk and its quota have room for a quarter \
+         more. A defragmentation by hand does so below about 80 % of the quota. {}",
         offer(report, [Remedy::Defragment])
     );
     problem.map(|problem| finding(Note, problem, advice)).into_iter().collect()
