@@ -62,6 +62,18 @@ impl Client {
     }
 }
 
+/// Renews a lease at the next endpoint, if there is one, after the time of `patience`. The connection to a member that hangs
+/// would be given up only after a short lease has expired.
+async fn renew_elsewhere(client: &Client, id: i64, patience: Duration) -> Option<LeaseKeepAliveResponse> {
+    if client.balancer.endpoint_count() < 2 {
+        return None;
+    }
+    let silent = client.balancer.connection().await.ok()?;
+    tokio::time::sleep(patience).await;
+    client.balancer.discard(&silent);
+    client.lease_keep_alive_once(id).await.ok()
+}
+
 impl KeepAlive {
     /// Waits until the next renewal is due, and sends it. A renewal that fails is sent again until the lease expires.
     /// Returns `None` if the lease no longer exists, or if no member was available within its time to live.
@@ -108,7 +120,14 @@ impl KeepAlive {
                 self.client.balancer.connection().await?;
             }
             let sent_at = Instant::now();
-            let renewed = self.send().await;
+            let (client, id, patience) = (self.client.clone(), self.id, (self.expiry - sent_at) / 3);
+            let renewed = tokio::select! {
+                renewed = self.send() => renewed,
+                Some(response) = renew_elsewhere(&client, id, patience) => {
+                    self.stream = None;
+                    Ok(Some(response))
+                }
+            };
             match &renewed {
                 Ok(Some(response)) => {
                     let ttl = self.confirm(sent_at, response.ttl);

@@ -2,7 +2,7 @@
 //!
 //! The child has no process group of its own, because it must keep the terminal and its signals.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
@@ -15,36 +15,47 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Sends SIGTERM to all, and SIGKILL to those that outlive the grace period. Returns when the child has ended.
 pub async fn terminate(child: &mut Child) -> io::Result<()> {
+    // A shell may start its next command just before its signal arrives. That orphan then becomes a child of this process.
+    #[cfg(target_os = "linux")]
+    let _ = rustix::process::set_child_subreaper(Some(rustix::process::getpid()));
     let deadline = Instant::now() + GRACE_PERIOD;
-    let mut tree = living_tree(child, &BTreeSet::new())?;
-    send(&tree, Signal::TERM);
+    let mut tree = living_tree(child)?;
+    let mut signaled = BTreeSet::from_iter(tree.keys().copied());
+    signaled.iter().for_each(|pid| send(*pid, Signal::TERM));
 
     while !tree.is_empty() && Instant::now() < deadline {
         tokio::time::sleep(POLL_INTERVAL).await;
-        tree = living_tree(child, &tree)?;
+        tree = living_tree(child)?;
+        // The commands of a signal handler are left to finish.
+        for (pid, parent) in &tree {
+            if *parent == own_pid() && signaled.insert(*pid) {
+                send(*pid, Signal::TERM);
+            }
+        }
     }
-    send(&tree, Signal::KILL);
+    tree.keys().for_each(|pid| send(*pid, Signal::KILL));
     child.wait().await.map(drop)
 }
 
-fn send(processes: &BTreeSet<i32>, signal: Signal) {
-    for pid in processes.iter().copied().filter_map(Pid::from_raw) {
-        // The process may just have ended.
-        let _ = kill_process(pid, signal);
-    }
+fn own_pid() -> i32 {
+    std::process::id().cast_signed()
 }
 
-/// Returns the child and those of the `known` processes that still run, with all their descendants.
-fn living_tree(child: &mut Child, known: &BTreeSet<i32>) -> io::Result<BTreeSet<i32>> {
+fn send(pid: i32, signal: Signal) {
+    // The process may just have ended.
+    let _ = Pid::from_raw(pid).map(|pid| kill_process(pid, signal));
+}
+
+/// Returns the child and all other descendants of this process, each with its parent.
+fn living_tree(child: &mut Child) -> io::Result<BTreeMap<i32, i32>> {
     child.try_wait()?;
     let processes = living_processes();
-    let mut tree = BTreeSet::from_iter(child.id().map(u32::cast_signed));
-    tree.extend(processes.iter().map(|(pid, _)| *pid).filter(|pid| known.contains(pid)));
-
-    while let Some((pid, _)) =
-        processes.iter().find(|(pid, parent)| tree.contains(parent) && !tree.contains(pid))
+    let mut tree = BTreeMap::from_iter(child.id().map(|pid| (pid.cast_signed(), own_pid())));
+    while let Some((pid, parent)) = processes
+        .iter()
+        .find(|(pid, parent)| (*parent == own_pid() || tree.contains_key(parent)) && !tree.contains_key(pid))
     {
-        tree.insert(*pid);
+        tree.insert(*pid, *parent);
     }
     Ok(tree)
 }

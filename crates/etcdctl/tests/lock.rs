@@ -10,9 +10,9 @@ use cluster::{Cluster, Setup, eventually, process};
 const ETCDCTL: &str = env!("CARGO_BIN_EXE_etcdctl");
 
 /// Runs a script under a lock, and calls `meanwhile` once it runs. Returns the exit code and stderr.
-fn lock(ttl: u32, script: &str, meanwhile: impl FnOnce(&Cluster)) -> (i32, String) {
+fn lock(members: usize, ttl: u32, script: &str, meanwhile: impl FnOnce(&Cluster)) -> (i32, String) {
     let dir = tempfile::tempdir().unwrap();
-    let cluster = Cluster::start(Setup::new(&balsa(Path::new(ETCDCTL)), 1, dir.path())).unwrap();
+    let cluster = Cluster::start(Setup::new(&balsa(Path::new(ETCDCTL)), members, dir.path())).unwrap();
     let mut command = process::command(ETCDCTL);
     command.current_dir(dir.path()).env("CTL", ETCDCTL).env("ETCDCTL_ENDPOINTS", cluster.endpoints());
     command.args([
@@ -36,7 +36,7 @@ fn lock(ttl: u32, script: &str, meanwhile: impl FnOnce(&Cluster)) -> (i32, Strin
 #[test]
 fn command_and_its_children_end_when_the_lease_is_revoked() {
     let (code, stderr) =
-        lock(3600, r#""$CTL" lease revoke "${ETCD_LOCK_KEY#job/}"; sleep 3600; true"#, |_| ());
+        lock(1, 3600, r#""$CTL" lease revoke "${ETCD_LOCK_KEY#job/}"; sleep 3600; true"#, |_| ());
     assert!(
         code == 1 && stderr.contains("has expired or was revoked") && stderr.contains("--ttl"),
         "{stderr}"
@@ -47,11 +47,31 @@ fn command_and_its_children_end_when_the_lease_is_revoked() {
 #[ignore = "slow: waits for SIGKILL"]
 fn command_that_ignores_sigterm_is_killed_after_the_ttl_has_passed() {
     let (code, stderr) =
-        lock(2, "trap '' TERM; sleep 3600; true", |cluster| cluster.members[0].signal("STOP"));
+        lock(1, 2, "trap '' TERM; sleep 3600; true", |cluster| cluster.members[0].signal("STOP"));
     assert!(code == 1 && stderr.contains("could not be renewed within its TTL"), "{stderr}");
 }
 
 #[test]
+#[ignore = "slow: outlasts the TTL"]
+fn command_outlasts_a_member_that_hangs() {
+    // The first endpoint gets the connection.
+    let hang = |cluster: &Cluster| {
+        let second = &cluster.members[1];
+        let ctl = |args: &[&str]| {
+            let mut command = process::command(ETCDCTL);
+            process::output(command.arg(format!("--endpoints={}", cluster.endpoints())).args(args), "")
+                .unwrap()
+        };
+        let list = String::from_utf8(ctl(&["member", "list"]).stdout).unwrap();
+        let id =
+            list.lines().find(|line| line.contains(&second.peer_url())).unwrap().split(',').next().unwrap();
+        assert!(ctl(&["move-leader", id]).status.success());
+        cluster.members[0].signal("STOP");
+    };
+    assert_eq!(lock(3, 10, "sleep 15", hang), (0, String::new()));
+}
+
+#[test]
 fn command_may_release_its_lock_early() {
-    assert_eq!(lock(60, r#""$CTL" del "$ETCD_LOCK_KEY"; sleep 0.5"#, |_| ()), (0, String::new()));
+    assert_eq!(lock(1, 60, r#""$CTL" del "$ETCD_LOCK_KEY"; sleep 0.5"#, |_| ()), (0, String::new()));
 }
