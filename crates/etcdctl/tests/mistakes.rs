@@ -128,7 +128,6 @@ fn terminal_shows_hints_and_no_json() {
         ("version", concat!("Balsa version: ", env!("CARGO_PKG_VERSION"))),
         ("get a/*", "etcdctl get --prefix a/\n"),
         (r"get a\x20", "Write it as 'a '\n"),
-        ("put a b c", "put it in quotes"),
     ] {
         let quoted = Vec::from_iter(arguments.split(' ').map(|word| format!("'{word}'")));
         let shown = run_in_terminal(&endpoints, &quoted.join(" "));
@@ -149,6 +148,7 @@ fn wrong_arguments_get_a_next_step() {
     for (line, step) in [
         ("get --prefix", "--prefix \"\""),
         ("--version", "etcdctl version"),
+        ("put a b c", "put it in quotes"),
         ("put a 1 --ttl=5", "etcdctl lease grant"),
         ("watch a --rev=1", "--rev=3"),
         ("lease revoke 7587883611297437955", "printf %x"),

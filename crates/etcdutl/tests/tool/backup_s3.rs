@@ -62,11 +62,13 @@ fn minio_holds_a_backup_and_its_outage_blocks_neither_writes_nor_a_stop() {
     minio.signal("CONT");
     cluster.restart(0).unwrap();
     wait_shipped(&cluster);
-    for (name, expected) in [("verify", "no problems found\n"), ("log", "revision 2 put \"during\"\n")] {
+    for (name, expected) in
+        [("verify", "no problems found up to revision 2 of "), ("log", "revision 2 put \"during\"\n")]
+    {
         let mut command = process::command(etcdutl());
         command.args(["backup", name, URL, "--key-file=key"]).envs(variables.clone()).current_dir(dir);
         let output = process::output(&mut command, "").unwrap();
-        assert!(output.stdout.ends_with(expected.as_bytes()), "{output:?}");
+        assert!(String::from_utf8_lossy(&output.stdout).contains(expected), "{output:?}");
     }
     let log = std::fs::read_to_string(&cluster.members[0].log).unwrap();
     assert!(!log.contains(ID) && !log.contains(SECRET));

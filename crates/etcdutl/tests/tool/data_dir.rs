@@ -9,7 +9,14 @@ fn restored_revision(db: &Path) -> i64 {
     let dir = tempfile::tempdir().unwrap();
     run(
         etcdutl(),
-        &["snapshot", "restore", db.to_str().unwrap(), "--skip-hash-check", "--data-dir=new"],
+        &[
+            "snapshot",
+            "restore",
+            db.to_str().unwrap(),
+            "--skip-hash-check",
+            "--data-dir=new",
+            "--bump-revision=0",
+        ],
         dir.path(),
     );
     let report: serde_json::Value =

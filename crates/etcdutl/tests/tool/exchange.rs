@@ -11,8 +11,9 @@ use super::fixture::{balsa, ctl, etcdctl, etcdutl, fill, go_etcd, hashes, run, s
 /// Restores a snapshot to a new cluster and starts it.
 fn restore(tool: &Path, snapshot: &Path, setup: Setup) -> Cluster {
     let mut cluster = Cluster::prepare(setup).unwrap();
+    let keep_history = if tool == etcdutl() { &["--bump-revision=0"][..] } else { &[] };
     for member in &cluster.members {
-        restore_member(tool, snapshot, member, &cluster.initial(), &[]);
+        restore_member(tool, snapshot, member, &cluster.initial(), keep_history);
     }
     cluster.start_all().unwrap();
     cluster

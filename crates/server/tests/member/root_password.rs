@@ -97,8 +97,11 @@ fn start_restored(source: &Server, dir: &Path) -> Server {
     let snapshot = dir.join("snapshot.db").display().to_string();
     source.ctl_ok(&["snapshot", "save", &snapshot]);
     let data = format!("--data-dir={}", dir.join("data").display());
-    let restored =
-        run(&::cluster::reference::etcdutl(etcdctl()), &["snapshot", "restore", &snapshot, &data], "");
+    let restored = run(
+        &::cluster::reference::etcdutl(etcdctl()),
+        &["snapshot", "restore", &snapshot, &data, "--bump-revision=0"],
+        "",
+    );
     assert_eq!(restored.code, Some(0), "{}", restored.err);
     spawn(dir, &["--root-password=s3cret"], &[]).wait_healthy()
 }

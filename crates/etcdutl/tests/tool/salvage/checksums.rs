@@ -54,7 +54,7 @@ fn restored_member() -> Files {
     member.stop(cluster::WAIT_MAX).unwrap();
 
     let mut restore = process::command(env!("CARGO_BIN_EXE_etcdutl"));
-    restore.args(["snapshot", "restore", "--skip-hash-check"]).arg(before.join(DB));
+    restore.args(["snapshot", "restore", "--skip-hash-check", "--bump-revision=0"]).arg(before.join(DB));
     assert!(process::output(restore.arg("--data-dir").arg(&after), "").unwrap().status.success());
     // The first run replaces the last meta page of the old cluster.
     let (mut member, _) = cluster::start_single(&balsa(), &after, &[]).unwrap();

@@ -48,7 +48,14 @@ fn create_member(dir: &Path) {
     member.stop(cluster::WAIT_MAX).unwrap();
     run(
         etcdutl(),
-        &["snapshot", "restore", "old/member/snap/db", "--skip-hash-check", "--data-dir=data"],
+        &[
+            "snapshot",
+            "restore",
+            "old/member/snap/db",
+            "--skip-hash-check",
+            "--data-dir=data",
+            "--bump-revision=0",
+        ],
         dir,
     );
 }

@@ -166,7 +166,7 @@ pub(super) fn missing_checksums(report: &Report) -> Vec<Finding> {
         format!("A part of the database has no checksums, so damaged values there could be served: {list}.")
     });
     let advice = format!(
-        "Go etcd writes no checksums. With --auto-defrag, a member adds them once its disk and its quota have room for a quarter \
+        "Go etcd writes no checksums. With --auto-defrag, a member writes them once its disk and its quota have room for a quarter \
          more. A defragmentation by hand does so below about 80 % of the quota. {}",
         offer(report, [Remedy::Defragment])
     );
