@@ -73,7 +73,10 @@ pub struct Peer {
 pub struct Flags {
     pub peer_urls_differ: bool,
     pub update_peer_urls: bool,
+    /// Whether the next start removes all other members, as up to release 0.1.7.
     pub force_new_cluster: bool,
+    /// Whether `--force-new-cluster` is set, and has had its effect.
+    pub force_is_ignored: bool,
 }
 
 #[derive(Default, Serialize, Deserialize)]

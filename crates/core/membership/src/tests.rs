@@ -16,6 +16,28 @@ fn list(ids: &[u64]) -> List {
         .unwrap()
 }
 
+#[test]
+fn permission_to_bootstrap_ends_at_the_date_in_the_file() {
+    const DAY_S: u64 = 24 * 3600;
+    let with = |comment: &str| List::parse(format!("m1=http://m1:2380 {comment}\r\n").into()).unwrap();
+    for comment in [
+        &List::bootstrap_line(2 * DAY_S),
+        "#Bootstrap-Until = \"1970-01-02\"",
+        "# bootstrap-until: 1970-01-03T01:00:00+01:00",
+        "## bootstrapUntil: 1970-01-03T00:00:00+0000 # the day of the installation",
+        "# bootstrap until 1970-01-02 18:00\n# bootstrap_until is the day of the installation",
+    ] {
+        assert_eq!(with(comment).forbids_bootstrap(2 * DAY_S - 1), None, "{comment}");
+        let reason = with(comment).forbids_bootstrap(2 * DAY_S).unwrap();
+        assert!(reason.contains("write '# bootstrap-until: 1970-01-05T00:00:00Z'"), "{reason}");
+        assert_eq!(with(comment).to_string(), "m1=http://m1:2380");
+    }
+    assert_eq!(with("# no date").forbids_bootstrap(u64::from(u32::MAX)), None);
+    assert!(
+        with("# bootstrap-until: soon").forbids_bootstrap(0).unwrap().contains("neither a date nor a time")
+    );
+}
+
 /// Member 1 leads the healthy `voters`. All others of `listed` are empty.
 fn view(voters: &[u64], listed: &[u64]) -> View {
     let answer = |&id: &u64| {

@@ -57,6 +57,8 @@ pub struct Config {
     pub pre_vote: bool,
     /// Seed of the randomised election timeouts. Must differ between members.
     pub seed: u64,
+    /// The stored [`raft::Raft::loss`]. It must be known before the first election.
+    pub loss: Option<raft::Loss>,
     /// Index of the latest snapshot on disk, or 0. Must not be before the start of the log.
     pub snapshot_index: Index,
     /// Number of applied entries after which a snapshot is taken.
@@ -123,6 +125,7 @@ impl Config {
             election_ticks: 10,
             pre_vote: true,
             seed,
+            loss: None,
             snapshot_index: Index(0),
             snapshot_count: 10_000,
             catch_up_entries: 5000,

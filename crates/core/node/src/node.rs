@@ -80,7 +80,8 @@ impl Node {
             mutation: config.mutation,
             ..raft::Config::new(config.id, config.seed)
         };
-        let raft = Raft::new(settings, restored)?;
+        let mut raft = Raft::new(settings, restored)?;
+        raft.restore_loss(config.loss);
         let mut node = Node {
             message_filter: MessageFilter::new(config.election_ticks),
             evidence: Evidence::default(),
@@ -187,11 +188,6 @@ impl Node {
                 self.raft.flush_commit();
             }
         }
-    }
-
-    /// See [`Raft::restore_loss`].
-    pub fn restore_loss(&mut self, loss: Option<raft::Loss>) {
-        self.raft.restore_loss(loss);
     }
 
     /// See [`Raft::restore_spilled`].

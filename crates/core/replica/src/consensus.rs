@@ -33,6 +33,8 @@ pub enum Work {
     Contradicted(Finding),
     /// Store this as [`crate::LogStatus::loss`]. Must be durable before messages are sent.
     Loss(Option<Loss>),
+    /// Store this as [`crate::LogStatus::has_conflict`].
+    Conflict(bool),
     /// Send messages.
     Send(Vec<Message>),
     /// Pass this to the [`crate::LogWriter`], which persists it, then report [`Input::Persisted`].
@@ -93,6 +95,8 @@ pub struct Consensus {
     loss: Option<Loss>,
     /// The commit index when the lost entries were back in memory.
     regained: Option<Index>,
+    /// The commit index with which the log has conflicted with that of a leader, until another leader continues it.
+    conflict: Option<Index>,
     /// Sequence number of the last write, until it is persisted.
     unpersisted: Option<u64>,
     /// Latest value of [`Work::Sleep`].
@@ -103,13 +107,9 @@ pub struct Consensus {
 impl Consensus {
     /// Creates the stage for a new node, whose log has this status.
     pub fn new(mut node: Node, log_status: crate::data::status::LogStatus) -> Consensus {
-        node.restore_loss(log_status.loss);
-        // The first election has the term 2, and only a restore or a founder takes a snapshot before it.
         let raft = node.raft();
-        if log_status.origin == crate::Origin::Other
-            && raft.first_index() > Index(1)
-            && raft.term_at(raft.last_index()) == Some(raft::Term(1))
-        {
+        let snapshot = Index(raft.first_index().0 - 1);
+        if log_status.is_just_restored(snapshot, raft.term_at(raft.last_index()).unwrap_or_default()) {
             node.mark_restored();
         }
         let synced = SyncedIndex::default();
@@ -117,6 +117,7 @@ impl Consensus {
         Consensus {
             loss: node.raft().loss(),
             regained: None,
+            conflict: log_status.has_conflict.then(|| node.raft().committed()),
             node,
             synced,
             sickness: None,
@@ -225,6 +226,23 @@ impl Consensus {
         Some(Work::Loss(self.loss))
     }
 
+    #[cold]
+    fn follow_conflict(&mut self) -> Option<Work> {
+        let raft = self.node.raft();
+        let is_contradicted =
+            self.output.contradiction == Some(node::Contradiction::OtherHistory) && !raft.is_just_restored();
+        // Only a leader that has all committed entries of this member can commit one of its own after them.
+        let is_continued = |index: Index| {
+            raft.committed() > index && raft.term_at(raft.committed()) == Some(raft.soft_state().term)
+        };
+        self.conflict = match self.conflict {
+            None if is_contradicted => Some(raft.committed()),
+            Some(index) if !is_contradicted && is_continued(index) => None,
+            None | Some(_) => return None,
+        };
+        Some(Work::Conflict(self.conflict.is_some()))
+    }
+
     /// Returns the next work item of the current output.
     pub fn next_work(&mut self) -> Option<Work> {
         if std::mem::take(&mut self.local_reads_changed) {
@@ -232,6 +250,11 @@ impl Consensus {
         }
         if self.node.raft().loss() != self.loss
             && let Some(work) = self.follow_loss()
+        {
+            return Some(work);
+        }
+        if (self.conflict.is_some() || self.output.contradiction.is_some())
+            && let Some(work) = self.follow_conflict()
         {
             return Some(work);
         }

@@ -60,6 +60,7 @@ pub use consensus::{Consensus, Work};
 pub use data::advice::{replace_command, shell_word, without_advice};
 pub use data::classify::Classify;
 pub use data::database::{BUS_ERROR_MARKER, Database};
+pub use data::markers::CONFLICT as CONFLICT_MARKER;
 pub use data::reading::{Findings, Problem, Reading};
 pub use data::received::{
     InstallOutput, Installation, ReceivedDatabase, SnapshotError, UNUSABLE_DATABASE, check_snapshot,

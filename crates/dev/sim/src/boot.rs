@@ -225,13 +225,16 @@ pub(crate) fn boot_unchecked(
     let options = RestartOptions {
         initial_members: initial.as_deref(),
         force_new_cluster,
-        repairs: !force_new_cluster,
+        repairs: !force_new_cluster || self::database(disk).is_forced(),
         ..RestartOptions::default()
     };
     let first_start =
         initial.clone().map_or(FirstStart::Join(ids), |members| FirstStart::Create(ids, members));
-    let started =
-        if dir.is_initialized() { dir.restart(&env, options) } else { dir.first_start(&env, first_start) };
+    let started = if dir.is_initialized() {
+        dir.restart(&env, options)
+    } else {
+        dir.first_start(&env, first_start, force_new_cluster)
+    };
     if started
         .as_ref()
         .is_err_and(|error| error.finding().is_some_and(|finding| finding != replica::Finding::Refused))

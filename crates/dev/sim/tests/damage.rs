@@ -52,6 +52,6 @@ fn lost_writes_that_the_files_reveal_are_never_served() {
         }
         sum += Cluster::new(seed).with_betrayal().execute().unwrap_or_else(|failure| panic!("{failure}"));
     }
-    assert!(sum.betrayals_found >= 100 && sum.bans >= 10, "{sum:?}");
+    assert!(sum.betrayals_found >= 100 && sum.bans >= 10 && sum.only_copies >= 10, "{sum:?}");
     assert!(sum.refused_reads >= 10 && sum.refused_copies >= 10 && sum.refused_entries > 0, "{sum:?}");
 }

@@ -162,8 +162,6 @@ impl<'a> Member<'a> {
         let served_ms = ready_at.map_or(0, |at| at.elapsed().as_millis() as u64);
         // The approval was for files that could run.
         self.due_recovery = self.recoveries.take().filter(|_| end == End::Stopped);
-        // The next start must not remove the members that were added since the first one.
-        self.config.force_new_cluster = false;
         let event = event_of_run(&end, served_ms, is_removed).unwrap_or(stopped);
         self.last_end = Ok(end);
         Ok(event)
@@ -253,7 +251,7 @@ pub(crate) fn flags_of(config: &Settings) -> Flags {
     Flags {
         auto_repair: config.auto_repair,
         has_members_file: !config.members_file.is_empty(),
-        force_new_cluster: config.force_new_cluster,
+        force_new_cluster: start::forces(config),
     }
 }
 

@@ -1,15 +1,52 @@
 //! Notices watchers that wait for a revision which the cluster has not reached.
 //!
 //! After a wipe or a restore, clients resume their watches at revisions of the old data, and silently miss all changes up to
-//! there. The API permits such a watch, so it is only reported.
+//! there. The API permits such a watch, so it is usually only reported. For an hour after the cluster has gone back to an
+//! earlier state, it is canceled as compacted.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use engine::Engine;
+use replica::LogStatus;
 
+/// Time for which watchers are canceled, once the cluster serves again.
+const CANCEL_PERIOD_S: u64 = 3600;
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const INTERVAL: Duration = Duration::from_secs(2);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+fn is_recent(time_s: u64) -> bool {
+    engine::unix_seconds().abs_diff(time_s) < CANCEL_PERIOD_S
+}
+
+/// Returns whether a new watcher from `start_revision` must be canceled. Waits for the proof while there is no leader.
+pub async fn must_cancel(engine: &Engine, start_revision: i64) -> bool {
+    let is_ahead = || start_revision > engine.store().revision() + 1;
+    while is_ahead() && engine.peers().rewound_s().is_some_and(is_recent) {
+        // This member may be behind.
+        if engine.linearize().await.is_ok() {
+            return is_ahead();
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+    false
+}
+
+/// Stores the time at which the period has begun, so that a restart neither ends nor extends it.
+async fn store_rewind(engine: &Engine) {
+    let stored = engine.database().data_status().log_status.rewound_s;
+    if stored == Some(LogStatus::JUST_REWOUND) && !engine.leadership().has_leader() {
+        return;
+    }
+    let known = engine.peers().rewound_s().filter(|time_s| is_recent(*time_s));
+    if known != stored {
+        let database = engine.database().clone();
+        // The change holds for this process even if it cannot be saved.
+        let save = move || database.update_log_status(|log_status| log_status.rewound_s = known);
+        let _ = engine.background().run(save).await;
+    }
+}
 
 #[derive(Default)]
 pub struct FutureWatches {
@@ -27,6 +64,7 @@ impl FutureWatches {
         let mut warned: Option<Instant> = None;
         loop {
             tokio::time::sleep(INTERVAL).await;
+            store_rewind(engine).await;
             let hub = engine.hub().clone();
             let mut ahead = engine.background().run(move || hub.future_starts()).await.unwrap_or_default();
             ahead.retain(|start| *start > engine.store().revision() + 1);

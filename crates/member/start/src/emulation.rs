@@ -24,7 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// Checks the first start on the data of Go etcd.
 pub(crate) async fn check_switch(store: &Store, config: &Settings, dialer: &Dialer) -> Result<(), Error> {
     let reader = store.reader();
-    if !reader.is_auth_enabled() || !reader.admits_older_members() || config.force_new_cluster {
+    if !reader.is_auth_enabled() || !reader.admits_older_members() || crate::forces(config) {
         return Ok(());
     }
     let peers = others(store.members().list.values(), config);

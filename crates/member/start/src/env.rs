@@ -113,8 +113,16 @@ impl StartEnv for Env<'_> {
                 "this member may lack a transaction that an older Go etcd has executed; run 'etcdctl endpoint hashkv --cluster \
                  --explain'. Replace the member if it differs, and otherwise delete member/data.refused.*"
             ),
-            StartEvent::DiscardingEntries { count } => {
-                log::info!("discarding uncommitted WAL entries", "number-of-discarded-wal-entries" = count);
+            StartEvent::CommittingEntries { count } => {
+                log::info!(
+                    "forcing a new cluster, and committing the whole log",
+                    "uncommitted-entries" = count
+                );
+            }
+            StartEvent::IgnoringForce => {
+                log::warning!(
+                    "ignoring --force-new-cluster, which has had its effect; remove it from the settings"
+                );
             }
         }
     }

@@ -13,6 +13,7 @@ mod dns;
 mod emulation;
 mod env;
 mod error;
+mod first_member;
 pub mod inspect;
 mod join;
 mod moved;
@@ -89,7 +90,13 @@ impl Opener {
     ///
     /// # Errors
     /// The member cannot start. See also [`join::find`] and [`discovery::complete`].
-    async fn first_start(&self, config: &Arc<Settings>, dialer: &Dialer) -> Result<RestoredMember, Error> {
+    async fn first_start(
+        &self,
+        config: &Arc<Settings>,
+        dialer: &Dialer,
+        listeners: &[BoundListener],
+        standby: &Standby,
+    ) -> Result<RestoredMember, Error> {
         let joined = join::find(config, dialer).await?;
         if let Some(cluster) = &joined {
             old_peers::refuse(&cluster.members, config, dialer).await?;
@@ -98,6 +105,7 @@ impl Opener {
         // The directories are checked first, so that a member that cannot write them does not register with the
         // discovery service.
         prepare_dirs(&self.disk, config)?;
+        first_member::listen(config, dialer, listeners, standby).await?;
         let new = self.create(&*discovery::complete(config, dialer).await?, joined)?;
         emulation::follow_peers(new, config, dialer).await
     }
@@ -184,7 +192,7 @@ impl Opener {
         remotes: Vec<store::Member>,
     ) -> Result<RestoredMember, Error> {
         let env = Env::new(config, self.waits_for_lock);
-        let started = self.dir.first_start(&env, start)?;
+        let started = self.dir.first_start(&env, start, config.force_new_cluster)?;
         Ok(RestoredMember {
             was_initialized: false,
             remotes,
@@ -201,7 +209,7 @@ impl Opener {
         let options = RestartOptions {
             initial_members: is_new.then(|| initial.as_deref().unwrap_or_default()),
             force_new_cluster: config.force_new_cluster,
-            repairs: config.auto_repair && !config.force_new_cluster,
+            repairs: config.auto_repair && !forces(config),
             drops_v2_keys: config.drop_v2_keys,
             names_release: config.emulated_release().is_some(),
         };
@@ -219,6 +227,11 @@ impl Opener {
             (started, _) => Ok(RestoredMember::new(started?, config, env.took.get())),
         }
     }
+}
+
+/// Returns whether the next start obeys `--force-new-cluster`.
+pub fn forces(config: &Config) -> bool {
+    config.force_new_cluster && !database(&(Arc::new(disk::OsDisk) as _), config).is_forced()
 }
 
 /// Determines how a member without a WAL starts, and its ids. Fails if its flags do not match the cluster.

@@ -55,7 +55,7 @@ pub fn open<'a>(
             false if config.auto_bootstrap => {
                 files.auto_start(&config, &dialer, &listeners.peers, &standby).await
             }
-            false => files.first_start(&config, &dialer).await,
+            false => files.first_start(&config, &dialer, &listeners.peers, &standby).await,
         };
         let restored = restored.inspect_err(failed)?;
         pin_directories(&pinned, &config);

@@ -21,11 +21,13 @@ impl Listing {
     pub(crate) fn of(config: &Settings) -> Listing {
         let dirs = [config.member_dir(), config.snap_path(), config.wal_path()];
         let entries = dirs.into_iter().flat_map(std::fs::read_dir).flatten().flatten();
-        let files = entries.filter_map(|entry| {
-            let file =
-                entry.metadata().ok().filter(|file| file.is_file() || entry.file_name() == wal::FENCE)?;
-            Some((entry.path(), (file.ino(), file.len(), file.modified().ok())))
-        });
+        // The waiting member writes this marker itself.
+        let files =
+            entries.filter(|entry| entry.file_name() != replica::CONFLICT_MARKER).filter_map(|entry| {
+                let file =
+                    entry.metadata().ok().filter(|file| file.is_file() || entry.file_name() == wal::FENCE)?;
+                Some((entry.path(), (file.ino(), file.len(), file.modified().ok())))
+            });
         Listing(files.collect())
     }
 }
@@ -34,6 +36,12 @@ impl Listing {
 pub(crate) fn inspect(config: &Settings, finding: Finding) -> Files {
     let stored = super::database(&(Arc::new(OsDisk) as _), config).stored_findings().unwrap_or_default();
     Files::unusable(finding, &stored, read_history(config, finding))
+}
+
+/// Stores that the files have writes which the leader lacks. After a failure, the next round tries again.
+pub(crate) fn remember_conflict(config: &Settings) {
+    let database = super::database(&(Arc::new(OsDisk) as _), config);
+    let _ = database.update_log_status(|log_status| log_status.has_conflict = true);
 }
 
 /// Reads what the files with this `finding` still tell. Changes nothing.

@@ -101,6 +101,7 @@ impl Wait<'_> {
             updates_peer_urls: config.update_peer_urls,
             repairs: config.auto_repair,
             files,
+            now_s: engine::unix_seconds(),
             ..Situation::default()
         };
 
@@ -212,6 +213,9 @@ impl Rounds<'_> {
             }
 
             let action = self.waiter.decide(self.begun.elapsed().as_millis() as u64, &situation);
+            if self.waiter.holds_only_copy(&situation) {
+                unusable::remember_conflict(config);
+            }
             self.wait.standby.set_awaits_bootstrap(situation.awaits_bootstrap());
             *self.shared.replace.lock() = match action {
                 Action::AskForReplacement { id, .. } => Some(id),
@@ -250,7 +254,9 @@ impl Rounds<'_> {
 
         let salvage = self.preview.as_ref().and_then(Preview::code);
         let lacks_space = unusable::lack_of_space(config);
-        Situation { approval, callers, answers, salvage, lacks_space, ..self.shared.situation.lock().clone() }
+        let mut situation = self.shared.situation.lock();
+        situation.now_s = engine::unix_seconds();
+        Situation { approval, callers, answers, salvage, lacks_space, ..situation.clone() }
     }
 
     /// Returns `None` if the wait goes on.

@@ -10,7 +10,7 @@ use crate::harness::server::eventually;
 use crate::harness::{balsa, go_etcd_3_5_1, run};
 
 /// Adds a voter as kubeadm does.
-fn join(cluster: &mut Cluster, binary: &Path, flags: &[&str]) -> usize {
+pub(super) fn join(cluster: &mut Cluster, binary: &Path, flags: &[&str]) -> usize {
     let at = cluster.add(binary);
     cluster.members[at].flags.extend(flags.iter().map(ToString::to_string));
     let url = format!("--peer-urls={}", cluster.members[at].peer_url());
@@ -187,7 +187,7 @@ fn member_that_was_left_out_of_a_restore_does_no_harm() {
         cluster.ctl(2, &Vec::from_iter(args));
     }
     cluster.spawn(0);
-    cluster.wait_log(0, "restored to a different state");
+    cluster.wait_log(0, "cluster ID mismatch");
     cluster.restart(1);
     assert_eq!(cluster.ctl(0, &["get", "key"]), "key\nsaved\n");
 }

@@ -51,6 +51,22 @@ fn list(cluster: &Cluster, count: usize) {
     fs::write(file(cluster, "members"), String::from_iter(lines)).expect("the list");
 }
 
+#[test]
+fn empty_member_bootstraps_only_until_the_date_in_its_file() {
+    let mut cluster = Cluster::unstarted(&[&balsa()], &[]);
+    let path = file(&cluster, "members");
+    let entry = cluster.members[0].entry();
+    fs::write(&path, format!("{entry}\n# bootstrap-until: 2020-01-01\n")).expect("the list");
+    cluster.members[0].flags.push(format!("--members-file={}", path.display()));
+    cluster.spawn(0);
+
+    let log = cluster.wait_log(0, "the permission to bootstrap a cluster has ended");
+    let advised =
+        log.split('\'').find(|part| part.starts_with("# bootstrap-until")).expect("a line to write");
+    fs::write(&path, format!("{entry}\n{advised}\n")).expect("the list");
+    cluster.wait(0);
+}
+
 fn wait_voters(cluster: &Cluster, count: usize) {
     for at in 0..count {
         eventually("all listed members vote", || {

@@ -5,6 +5,7 @@ mod connections;
 mod contested;
 mod contradictions;
 mod corruption;
+mod defaults;
 mod discovery;
 mod disk;
 mod downgrade;

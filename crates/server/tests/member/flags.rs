@@ -395,7 +395,7 @@ fn force_new_cluster_keeps_the_data() {
     server.end();
     let server = Server::start(&data, &[("force-new-cluster", "true")]);
     assert_eq!(server.ctl_ok(&["get", "--print-value-only", "k"]), "v\n");
-    server.wait_log("discarding uncommitted WAL entries");
+    server.wait_log("forcing a new cluster");
 }
 
 /// Returns exit code, standard output and standard error of a server that must not start.

@@ -9,7 +9,7 @@
 //! | damaged, outdated or removed | that its cluster has committed its removal | sets them aside, and is then empty |
 //! | damaged or outdated | a leader of its cluster that continues its history | asks to be replaced |
 //! | without a log | a cluster that lists it, and in which it has never run | joins |
-//! | none | that all others are empty, and that nobody objects | bootstraps the cluster |
+//! | none | that all others are empty, that nobody objects, and that the list still permits it | bootstraps the cluster |
 //! | none | that all others are empty, and that the backup has a history | restores that, once approved |
 //! | damaged, or a database without a log | that all others are empty, if there are any | salvages them, once approved |
 //! | any | anything else, and silence above all | waits |
@@ -26,6 +26,7 @@ use membership::rescue::{self, Approval};
 use membership::{List, Listed};
 use store::Member;
 
+pub use self::empty::admit_first_member;
 pub use self::situation::{Blocker, Files, NewCluster, Restorable, Situation};
 pub use self::unusable::SEE_ERROR;
 
@@ -92,6 +93,15 @@ impl Waiter {
     /// Returns the earlier callers that must be among [`Situation::callers`] again.
     pub fn running_callers(&self) -> &[Listed] {
         &self.running_callers
+    }
+
+    /// Returns whether a round has shown that the leader lacks writes of this member. The caller stores that as
+    /// [`replica::LogStatus::has_conflict`].
+    pub fn holds_only_copy(&self, situation: &Situation) -> bool {
+        // A member that has nothing but a restore has no writes of its own.
+        let is_just_restored =
+            matches!(situation.files, Files::Unusable(replica::Finding::OldClusterRuns, _));
+        self.has_seen_conflict && !is_just_restored
     }
 
     /// Returns the next action after a round of questions.

@@ -81,6 +81,8 @@ pub struct Situation {
     pub files: Files,
     /// The contents of `--members-file`, if that is set.
     pub list: Option<Result<List, String>>,
+    /// The Unix time, for [`List::forbids_bootstrap`].
+    pub now_s: u64,
     /// The contents of `--rescue-file`, if that is set.
     pub approval: Option<Result<Approval, String>>,
     /// Known if the member has no log, and its list or `--initial-cluster` has it.
@@ -134,7 +136,12 @@ impl Situation {
             (_, None, _) => Bootstrap::Objects(self.explain_list()),
             (_, Some(_), Some(blocker)) => Bootstrap::Objects(blocker.text().into()),
             (Files::Incomplete, Some(_), None) => Bootstrap::Objects("it has a database, but no log".into()),
-            (Files::Empty, Some(new), None) => Bootstrap::Ready(new.id),
+            (Files::Empty, Some(new), None) => {
+                match self.own_list().and_then(|list| list.forbids_bootstrap(self.now_s)) {
+                    Some(reason) => Bootstrap::Objects(reason),
+                    None => Bootstrap::Ready(new.id),
+                }
+            }
         };
         let list = self.list.as_ref().and_then(|list| list.as_ref().ok()).map(List::to_string);
         Report { name: self.name.clone(), list, state, bootstrap: Some(bootstrap) }

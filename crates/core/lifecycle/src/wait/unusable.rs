@@ -7,9 +7,8 @@ use super::{Action, Situation, Waiter};
 
 /// Part of each reason that leaves the remedy to the error of the member.
 pub const SEE_ERROR: &str = "the error in its log says";
-const CONFLICT: &str = "it may have committed writes that the leader lacks, so it is neither repaired nor replaced. Copy its \
-                        files before any restart, after which the leader may overwrite them. If the others have the right \
-                        data, give it an empty data directory. If this member has the right data, empty the others";
+const CONFLICT: &str = "it may have committed writes that the leader lacks, so it is neither repaired nor replaced. If the \
+                        others have the right data, keep a copy of its files, and give it an empty data directory. If this member has the right data, empty the others";
 const MOVED: &str = "it calls no member and writes no backup, because it may be a copy. Give a copy its own backup URL \
                      first. Then, as after a change of the addresses or of TLS, list the new URLs, and restart all members \
                      together with --update-peer-urls. If the change was a mistake, take it back";
@@ -49,8 +48,10 @@ impl Waiter {
                 return salvage(situation, finding.summary()).unwrap_or_else(|| wait(&by_hand));
             }
             DamagedDatabase | DamagedLog | LeaderExpectsEntries | Removed => {}
-            Conflict | Disputed | FalseMembers | OldClusterRuns | OtherHistory | OtherBeginning
-            | LostEntries | Unreadable | Wrong | UnsupportedVersion => return wait(CONFLICT),
+            Conflict | Disputed | FalseMembers | OldClusterRuns | OtherHistory | OnlyCopy
+            | OtherBeginning | LostEntries | Unreadable | Wrong | UnsupportedVersion => {
+                return wait(CONFLICT);
+            }
         }
         if self.has_seen_conflict || relation == Some(Relation::Behind) {
             return wait(CONFLICT);
@@ -108,7 +109,8 @@ impl Waiter {
         let has_cluster_changed = has_leader_changed || leader == 0 && is_overdue;
         match finding {
             // Only a leader can contradict a member, and the next one may judge otherwise.
-            LeaderExpectsEntries | Conflict | Disputed | FalseMembers | OldClusterRuns | OtherHistory => {
+            LeaderExpectsEntries | Conflict | Disputed | FalseMembers | OldClusterRuns | OtherHistory
+            | OnlyCopy => {
                 match self.has_seen_conflict {
                     // Any other member could become a leader whose snapshot overwrites the files.
                     true => situation.own_list().is_some_and(|list| situation.has_only_copy(list)),

@@ -190,10 +190,15 @@ impl WatchHub {
     ) -> Result<WatchId, Refusal> {
         // If the caller's revision is outdated, a watcher would count as synced although it has missed a batch.
         let current = current_revision.max(self.revision);
+        let is_of_lost_history = spec.is_of_lost_history;
         match self.try_add(stream, spec, current) {
             Ok(id) => {
                 self.share_outboxes();
                 self.push(stream, id, current, Kind::Created);
+                if is_of_lost_history {
+                    self.remove(self.last_serial);
+                    self.push(stream, id, current, Kind::Compacted { compact_revision: current });
+                }
                 Ok(id)
             }
             Err(refusal) => {

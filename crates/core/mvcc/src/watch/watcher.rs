@@ -33,6 +33,8 @@ pub struct WatchSpec {
     pub fragment: bool,
     /// Send progress notifications periodically while there are no events.
     pub progress_notify: bool,
+    /// Cancel the watcher as compacted at once, because its client has seen revisions that no longer exist.
+    pub is_of_lost_history: bool,
 }
 
 impl WatchSpec {

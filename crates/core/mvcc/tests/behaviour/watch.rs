@@ -888,6 +888,7 @@ fn receive(w: &mut WatchedStore, stream: StreamId, max: usize, watchers: &mut Wa
 
 fn random_spec(rng: &mut Rng, model: &Model) -> WatchSpec {
     WatchSpec {
+        is_of_lost_history: false,
         id: 0,
         key: rng.key().into(),
         end: rng.end().into(),

@@ -47,7 +47,11 @@ impl Finding {
             Finding::OldClusterRuns => {
                 format!("{self}. Stop all its members and restore them too, or run '{replace}' to join it")
             }
-            Finding::OtherHistory | Finding::SecondCluster | Finding::Conflict | Finding::OtherBeginning => {
+            Finding::OtherHistory
+            | Finding::OnlyCopy
+            | Finding::SecondCluster
+            | Finding::Conflict
+            | Finding::OtherBeginning => {
                 format!(
                     "{self}. Keep a copy of this data directory. If the others have the right data, stop this member, move the \
                  directory away and run '{replace}' on their endpoints. If this member has it, stop the others, or run \

@@ -17,7 +17,11 @@ const FOUNDER: &str = "data.founder";
 const BEGAN_EMPTY: &str = "data.began-empty";
 pub(super) const COPY: &str = "data.copied";
 const FALSE_MEMBERS: &str = "data.banned.false-members";
+/// The marker of [`LogStatus::has_conflict`].
+pub const CONFLICT: &str = "data.only-copy";
+const FORCED: &str = "data.forced";
 // These are followed by hexadecimal numbers.
+const REWOUND: &str = "data.rewound.";
 const HISTORY: &str = "data.history.";
 const GENERATION: &str = "data.generation.";
 const DISPUTE: &str = "data.disputed.";
@@ -60,7 +64,14 @@ impl Database {
         let loss = loss.or(has(UNNAMED_LOSS).then(Loss::default));
         let data_status = DataStatus {
             condition: Condition::of(self.is_marked(), has(UNREADABLE)),
-            log_status: LogStatus { origin, loss, has_false_members: has(FALSE_MEMBERS) },
+            log_status: LogStatus {
+                origin,
+                loss,
+                has_false_members: has(FALSE_MEMBERS),
+                has_conflict: has(CONFLICT),
+                is_forced: has(FORCED),
+                rewound_s: highest(REWOUND),
+            },
             opponents: numbers(&names, DISPUTE).map(|[id, generation]| (id, generation)).collect(),
             is_copy: has(COPY),
             first_request: highest(HISTORY),
@@ -70,8 +81,10 @@ impl Database {
 
         // A crash can leave the old and the new name.
         let is_marker = |name: &&String| {
-            [UNREADABLE, FOUNDER, BEGAN_EMPTY, COPY].contains(&name.as_str())
-                || [HISTORY, GENERATION, DISPUTE, LOSS, BANNED].iter().any(|prefix| name.starts_with(prefix))
+            [UNREADABLE, FOUNDER, BEGAN_EMPTY, COPY, CONFLICT, FORCED].contains(&name.as_str())
+                || [HISTORY, GENERATION, DISPUTE, LOSS, BANNED, REWOUND]
+                    .iter()
+                    .any(|prefix| name.starts_with(prefix))
         };
         let mut files =
             BTreeSet::from_iter(names.iter().filter(is_marker).map(|name| self.dir.with_file_name(name)));
@@ -98,7 +111,8 @@ impl Database {
 }
 
 fn names_of(data_status: &DataStatus) -> Vec<String> {
-    let LogStatus { origin, loss, has_false_members } = data_status.log_status;
+    let LogStatus { origin, loss, has_false_members, has_conflict, is_forced, rewound_s } =
+        data_status.log_status;
     let plain = [
         (COPY, data_status.is_copy),
         // The next start builds its index without the missing records, so its answers would be wrong.
@@ -106,6 +120,8 @@ fn names_of(data_status: &DataStatus) -> Vec<String> {
         (FOUNDER, origin == Origin::Founder),
         (BEGAN_EMPTY, origin != Origin::Other),
         (FALSE_MEMBERS, has_false_members),
+        (CONFLICT, has_conflict),
+        (FORCED, is_forced),
     ];
     let mut names =
         Vec::from_iter(plain.iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name.to_string()));
@@ -114,6 +130,7 @@ fn names_of(data_status: &DataStatus) -> Vec<String> {
     );
     names.extend((data_status.generation > 0).then(|| format!("{GENERATION}{:x}", data_status.generation)));
     names.extend(data_status.first_request.map(|first_request| format!("{HISTORY}{first_request:x}")));
+    names.extend(rewound_s.map(|time_s| format!("{REWOUND}{time_s:x}")));
     names.extend(loss.map(|loss| format!("{LOSS}{:x}.{:x}.{:x}", loss.term.0, loss.leader.0, loss.index.0)));
     names
 }

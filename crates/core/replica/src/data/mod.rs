@@ -8,7 +8,7 @@ pub mod admission;
 pub mod advice;
 pub mod classify;
 pub mod database;
-mod markers;
+pub mod markers;
 pub mod reading;
 pub mod received;
 pub mod replay;

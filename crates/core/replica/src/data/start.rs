@@ -73,8 +73,10 @@ pub enum StartEvent<'a> {
     RenamingDatabase { from: &'a Path, to: &'a Path },
     /// The database is at index `applied`. It is replaced by the one that was received with the newer `snapshot`.
     AdoptingSnapshot { applied: Index, snapshot: Index },
-    /// `--force-new-cluster` discards `count` uncommitted entries.
-    DiscardingEntries { count: usize },
+    /// `--force-new-cluster` commits the last `count` entries, which were not known to be committed.
+    CommittingEntries { count: usize },
+    /// `--force-new-cluster` has had its effect at an earlier start.
+    IgnoringForce,
     /// An incomplete write was removed from the segment at `path`, which now ends at `offset`.
     RepairedLog { path: &'a Path, offset: u64 },
     /// That write had `count` intact entries, which a disk that loses synced data leaves too.
@@ -179,7 +181,7 @@ pub struct RestartOptions<'a> {
     /// The members of a new cluster, or `None` if this member has joined an existing one. Only used if the first start
     /// was interrupted.
     pub initial_members: Option<&'a [Member]>,
-    /// Whether to remove all other members.
+    /// Whether to remove all other members, unless [that was done](Database::is_forced).
     pub force_new_cluster: bool,
     /// Whether the caller repairs a damaged database. The start then also refuses one that it could load.
     pub repairs: bool,
@@ -235,14 +237,20 @@ impl DataDir {
     }
 
     /// Creates the files of a member that has no WAL. Blocks on disk I/O, and needs the directory of
-    /// [`Database::create_dir`].
+    /// [`Database::create_dir`]. With `is_forced`, later starts ignore `--force-new-cluster`.
     ///
     /// # Errors
     /// The files cannot be created, or there is a WAL.
-    pub fn first_start(&self, env: &impl StartEnv, start: FirstStart) -> Result<StartedMember> {
+    pub fn first_start(
+        &self,
+        env: &impl StartEnv,
+        start: FirstStart,
+        is_forced: bool,
+    ) -> Result<StartedMember> {
+        let log_status = LogStatus { is_forced, ..LogStatus::default() };
         match start {
-            FirstStart::Create(ids, members) => self.create(env, ids, &members),
-            FirstStart::Join(ids) => self.join(env, ids),
+            FirstStart::Create(ids, members) => self.create(env, ids, &members, log_status),
+            FirstStart::Join(ids) => self.join(env, ids, log_status),
         }
     }
 
@@ -253,7 +261,13 @@ impl DataDir {
     /// # Errors
     /// Fails if that database has applied more entries than the new log begins with. It then belongs to another log,
     /// which may contain writes that are missing in the database.
-    fn create(&self, env: &impl StartEnv, ids: Ids, members: &[Member]) -> Result<StartedMember> {
+    fn create(
+        &self,
+        env: &impl StartEnv,
+        ids: Ids,
+        members: &[Member],
+        log_status: LogStatus,
+    ) -> Result<StartedMember> {
         let mut backend = self.open_without_log(env)?;
         let applied = consistent_index(&backend)?;
         if applied > Index(members.len() as u64) {
@@ -267,9 +281,7 @@ impl DataDir {
             (Index(0), _) => Origin::Cofounder,
             _ => Origin::Other,
         };
-        let data_status =
-            DataStatus { log_status: LogStatus { origin, ..LogStatus::default() }, ..DataStatus::default() };
-        let (store, mut log) = self.create_files(env, backend, ids, data_status)?;
+        let (store, mut log) = self.create_files(env, backend, ids, LogStatus { origin, ..log_status })?;
         log.seed(members)?;
         Ok(log.into_started(ids, store))
     }
@@ -300,7 +312,7 @@ impl DataDir {
 
     /// Starts a member that joins a running cluster. Its log and database are empty, because the leader replicates all
     /// data. The database of an earlier member is renamed and kept.
-    fn join(&self, env: &impl StartEnv, ids: Ids) -> Result<StartedMember> {
+    fn join(&self, env: &impl StartEnv, ids: Ids, log_status: LogStatus) -> Result<StartedMember> {
         let mut backend = self.open_without_log(env)?;
         let applied = consistent_index(&backend)?;
         if backend.get(Bucket::Members, format!("{:x}", ids.member).as_bytes())?.is_some() {
@@ -311,7 +323,7 @@ impl DataDir {
             self.rename_database(env)?;
             backend = env.open_backend(&self.database)?;
         }
-        let (store, log) = self.create_files(env, backend, ids, DataStatus::default())?;
+        let (store, log) = self.create_files(env, backend, ids, log_status)?;
         Ok(log.into_started(ids, store))
     }
 
@@ -328,6 +340,7 @@ impl DataDir {
     /// # Errors
     /// The files cannot be used.
     pub fn begin_restart(&self, env: &impl StartEnv, options: RestartOptions<'_>) -> Result<Judged> {
+        let options = RestartOptions { force_new_cluster: self.forces(options), ..options };
         let purpose = if options.force_new_cluster { Purpose::Force } else { Purpose::Serve };
         for finding in self.admit(purpose)? {
             env.report(StartEvent::Warning(finding));
@@ -335,6 +348,10 @@ impl DataDir {
         self.resume_repair(env)
             .and_then(|()| self.judge(env, options))
             .map_err(|error| self.with_advice(error))
+    }
+
+    fn forces(&self, options: RestartOptions<'_>) -> bool {
+        options.force_new_cluster && !self.database.is_forced()
     }
 
     /// Starts the member after [`DataDir::begin_restart`].
@@ -406,10 +423,8 @@ impl DataDir {
             (Index(store.consistent_index()), log.last_index(), log.snapshot());
         // The commit index in the WAL may be outdated, because a change of it alone is not synced.
         log.hard_state.commit = log.hard_state.commit.max(snapshot).max(applied);
-        if options.force_new_cluster {
-            force::commit_own_entries(&mut log, &store, ids.member);
-        }
-        if options.force_new_cluster && seed.is_none() {
+        let forces = self.forces(options);
+        if forces && seed.is_none() {
             force::plan(self, &log, &store, ids.member)?;
         }
 
@@ -457,13 +472,39 @@ impl DataDir {
         let origin =
             crate::OriginFile::new(self.database.disk.clone(), disk::parent(&self.database.dir).into());
         origin.recover(&mut store, &log.entries, self.log.mutation);
-        if options.force_new_cluster {
+        if forces {
             let forced = force::plan(self, &log, &store, ids.member)?;
             force::write(env, &mut log, forced)?;
             // The operator has chosen this database.
-            self.reset_status(DataStatus::default())?;
+            let log_status = LogStatus {
+                is_forced: true,
+                rewound_s: Some(LogStatus::JUST_REWOUND),
+                ..LogStatus::default()
+            };
+            self.reset_status(log_status)?;
+        } else {
+            self.note_start(env, &log, options.force_new_cluster)?;
         }
         Ok(log.into_started(ids, store))
+    }
+
+    /// Stores what a start that is not forced shows: a restore, or that `--force-new-cluster` was removed.
+    fn note_start(&self, env: &impl StartEnv, log: &Log, has_force_flag: bool) -> Result<()> {
+        if has_force_flag {
+            env.report(StartEvent::IgnoringForce);
+        }
+        let (snapshot, snapshot_term) = log.snapshot();
+        let last_term = log.entries.last().map_or(snapshot_term, |entry| entry.term);
+        self.update_log_status(|log_status| {
+            log_status.is_forced = has_force_flag;
+            if log_status.is_just_restored(snapshot, last_term) {
+                log_status.rewound_s = Some(LogStatus::JUST_REWOUND);
+            }
+        })
+    }
+
+    fn update_log_status(&self, change: impl FnOnce(&mut LogStatus)) -> Result<()> {
+        self.database.update_log_status(change).map_err(|error| self.database.disk_error(error))
     }
 
     /// Go etcd may have caught up on these files, or may have been forced. It leaves the marker.
@@ -472,9 +513,7 @@ impl DataDir {
         let term = committed.map_or(log.snapshot().1, |entry| entry.term);
         let is_regained = |loss: &mut raft::Loss| !loss.leader.is_none() && loss.term < term;
         if self.database.stored_findings().is_ok_and(|findings| findings.contains(&Finding::LostEntries)) {
-            self.database
-                .update_log_status(|log_status| _ = log_status.loss.take_if(is_regained))
-                .map_err(|error| self.database.disk_error(error))?;
+            self.update_log_status(|log_status| _ = log_status.loss.take_if(is_regained))?;
         }
         Ok(())
     }
@@ -495,7 +534,7 @@ impl DataDir {
         env: &impl StartEnv,
         backend: Backend,
         ids: Ids,
-        data_status: DataStatus,
+        log_status: LogStatus,
     ) -> Result<(Store, Log)> {
         // Until the database is locked, another process may still be writing temporary files.
         wal::snap::remove_leftovers(self.database.disk.as_ref(), &self.database.dir)?;
@@ -503,11 +542,12 @@ impl DataDir {
         store.emulate_from(0);
         store.commit()?;
         env.defragment_if_due(store.backend_mut())?;
-        self.reset_status(data_status)?;
+        self.reset_status(log_status)?;
         Ok((store, self.log.create(ids)?))
     }
 
-    fn reset_status(&self, new: DataStatus) -> Result<()> {
+    fn reset_status(&self, log_status: LogStatus) -> Result<()> {
+        let new = DataStatus { log_status, ..DataStatus::default() };
         let forgotten = self.database.update_status(|data_status| *data_status = new);
         forgotten.map_err(|error| self.database.disk_error(error))
     }
@@ -572,9 +612,9 @@ mod tests {
     fn first_start_changes_nothing_if_a_log_has_appeared() {
         let disk = MemDisk::new(0);
         let ids = Ids { member: 1, cluster: 1 };
-        drop(data_dir(&disk).join(&Env, ids).unwrap());
+        drop(data_dir(&disk).join(&Env, ids, Default::default()).unwrap());
         for start in [FirstStart::Create(ids, vec![Member::default()]), FirstStart::Join(ids)] {
-            let error = data_dir(&disk).first_start(&Env, start).err().unwrap();
+            let error = data_dir(&disk).first_start(&Env, start, false).err().unwrap();
             assert!(error.to_string().contains("start the member again"), "{error}");
         }
         assert_eq!(data_dir(&disk).database.load_status().unwrap(), DataStatus::default());
@@ -583,7 +623,7 @@ mod tests {
     #[test]
     fn second_process_does_not_remove_a_snapshot_that_the_first_is_receiving() {
         let (disk, partial) = (MemDisk::new(0), Path::new("/snap/tmp1"));
-        let first = data_dir(&disk).join(&Env, Ids { member: 1, cluster: 1 }).unwrap();
+        let first = data_dir(&disk).join(&Env, Ids { member: 1, cluster: 1 }, Default::default()).unwrap();
         disk.open(partial, Open::create_new(0o600)).unwrap();
         assert!(matches!(restart(&disk), Err(DataDirError::Backend(backend::Error::Locked(_)))));
         assert!(disk.exists(partial));

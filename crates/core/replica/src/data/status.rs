@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use raft::Loss;
+use raft::{Index, Loss, Term};
 use serde::{Deserialize, Serialize};
 
 use super::markers::DAMAGED;
@@ -78,6 +78,23 @@ pub struct LogStatus {
     pub loss: Option<Loss>,
     /// See [`Finding::of_learners`].
     pub has_false_members: bool,
+    /// See [`Finding::OnlyCopy`]. It ends when the log is continued by a leader.
+    pub has_conflict: bool,
+    /// Whether each start since the last one that has obeyed `--force-new-cluster` has had that flag too.
+    pub is_forced: bool,
+    /// The Unix time at which the cluster began to serve after a restore, a recovery, a salvage or a forced start.
+    pub rewound_s: Option<u64>,
+}
+
+impl LogStatus {
+    /// The value of [`LogStatus::rewound_s`] until the cluster serves.
+    pub const JUST_REWOUND: u64 = 0;
+
+    /// Returns whether a log with this snapshot and last term has nothing but a restore. The first election has the term
+    /// 2, and only a restore or a founder takes a snapshot before it.
+    pub(crate) fn is_just_restored(&self, snapshot: Index, last_term: Term) -> bool {
+        self.origin == Origin::Other && snapshot > Index(0) && last_term == Term(1)
+    }
 }
 
 /// How far the files of a member can be trusted.
@@ -130,6 +147,7 @@ impl DataStatus {
             (Finding::Disputed, self.is_disputed()),
             (Finding::LostEntries, self.log_status.loss.is_some()),
             (Finding::FalseMembers, self.log_status.has_false_members),
+            (Finding::OnlyCopy, self.log_status.has_conflict),
         ];
         all.into_iter().filter_map(|(finding, holds)| holds.then_some(finding)).collect()
     }
@@ -166,10 +184,16 @@ impl DataStatus {
         !self.is_suspect() || self.is_disputed() && is_needed && !self.opponents.contains_key(&receiver)
     }
 
-    /// Returns whether a snapshot of `sender` may replace the database. A disputed one may be the last good copy. An ally
-    /// does not have the data of an opponent, and [sends](DataStatus::sends_snapshot) only to regain a quorum.
-    pub fn accepts_snapshot(&self, sender: u64) -> bool {
-        !self.is_disputed() || self.is_outvoted || self.allies.contains(&sender)
+    /// Returns why a snapshot of `sender` must not replace the database, which may be the last good copy. An ally does not
+    /// have the data of an opponent, and [sends](DataStatus::sends_snapshot) only to regain a quorum.
+    pub fn admit_snapshot(&self, sender: u64) -> Result<(), Finding> {
+        if self.log_status.has_conflict {
+            return Err(Finding::OnlyCopy);
+        }
+        if self.is_disputed() && !self.is_outvoted && !self.allies.contains(&sender) {
+            return Err(Finding::Disputed);
+        }
+        Ok(())
     }
 }
 
@@ -257,6 +281,11 @@ impl Database {
         wal::origin::read(&*self.disk, wal_dir).or_else(|| began_empty().then(|| wal::origin::EMPTY.into()))
     }
 
+    /// Returns whether `--force-new-cluster` has had its effect, and is ignored. Writes nothing.
+    pub fn is_forced(&self) -> bool {
+        self.read_markers().is_ok_and(|(data_status, _)| data_status.log_status.is_forced)
+    }
+
     /// Reads what earlier runs have found. Writes nothing.
     pub fn stored_findings(&self) -> io::Result<Vec<Finding>> {
         match self.read_markers() {
@@ -274,7 +303,7 @@ impl Database {
     /// Records the result of a comparison that began with the data status `before`, unless that is outdated.
     pub fn record_status(&self, before: &DataStatus, after: DataStatus) -> io::Result<()> {
         self.update_status(|data_status| {
-            if data_status == before {
+            if *data_status == (DataStatus { log_status: data_status.log_status, ..before.clone() }) {
                 *data_status = DataStatus { log_status: data_status.log_status, ..after };
             }
         })

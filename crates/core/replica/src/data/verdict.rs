@@ -33,6 +33,12 @@ pub enum Finding {
     LostEntries,
     #[error("this member takes voters for learners, so it may have committed entries without a quorum")]
     FalseMembers,
+    /// What a member remembers of [`Finding::OtherHistory`]. The evidence disappears when the leader compacts its log.
+    #[error(
+        "a leader has lacked entries that this member has committed, and no leader has continued its log since. It may \
+         have the only copy of those entries, so it takes no snapshot"
+    )]
+    OnlyCopy,
     /// Only a person can tell what is wrong, as after an interrupted salvage.
     #[error("a check has refused the files of this member")]
     Refused,
@@ -139,6 +145,8 @@ impl Finding {
             Finding::LostEntries     => [Warn, Warn, Go,    Go,    Stop, Warn,   Warn,   Warn],
             // Serving could cause a split brain. A new cluster gets a new membership.
             Finding::FalseMembers    => [Stop, Warn, Stop,  Stop,  Stop, Warn,   Warn,   Warn],
+            // The member runs, because the others may get their right data back. Nothing may replace its database.
+            Finding::OnlyCopy        => [Warn, Warn, Stop,  Go,    Warn, Warn,   Warn,   Warn],
             // These end a start or a run, and are not stored.
             Finding::Refused | Finding::Unmounted | Finding::Moved | Finding::Removed => return Stop,
             // Only a running member is contradicted. The cluster that has a leader wins.
@@ -166,8 +174,8 @@ impl Finding {
 
     /// Returns whether the files may have writes that the cluster lacks.
     pub fn may_have_unique_writes(self) -> bool {
-        use Finding::{Conflict, Disputed, FalseMembers, OldClusterRuns, OtherHistory};
-        matches!(self, Conflict | Disputed | FalseMembers | OldClusterRuns | OtherHistory)
+        use Finding::{Conflict, Disputed, FalseMembers, OldClusterRuns, OnlyCopy, OtherHistory};
+        matches!(self, Conflict | Disputed | FalseMembers | OldClusterRuns | OnlyCopy | OtherHistory)
     }
 
     /// Judges a member whom the cluster of `caller` [lists](OtherCluster::lists). `own` must be read linearizably after `other`.

@@ -474,7 +474,7 @@ mod tests {
         for old in [member(1, 0, |own| own.first_request = Some(1)), member(1, 0, |_| ())] {
             let comparison = compare([old, empty(2), empty(3)]);
             assert!((1..=3).all(|id| comparison.status_after(id).is_disputed()));
-            assert!(!comparison.status_after(1).accepts_snapshot(2));
+            assert!(comparison.status_after(1).admit_snapshot(2).is_err());
         }
     }
 
@@ -508,7 +508,7 @@ mod tests {
             let other =
                 DataStatus { opponents: opponents.iter().copied().collect(), ..DataStatus::default() };
             let after = compare([(1, own, Digest::default()), (2, other, Digest::default())]).status_after(1);
-            [2, 3].map(|sender| after.accepts_snapshot(sender))
+            [2, 3].map(|sender| after.admit_snapshot(sender).is_ok())
         };
         assert_eq!(accepts(&[(3, 0)]), [true, false]);
         assert_eq!(accepts(&[]), [false, false], "it may have a copy of the opponent's data");
@@ -520,7 +520,7 @@ mod tests {
         let lagging = |(id, data_status, _)| (id, data_status, Digest::default());
         let accepts = |opponent, third, learner| {
             let own = lagging(member(1, 0, |own| own.opponents = [(2, 0)].into()));
-            compare([own, opponent, third, learner]).status_after(1).accepts_snapshot(2)
+            compare([own, opponent, third, learner]).status_after(1).admit_snapshot(2).is_ok()
         };
         let (plain, copy) =
             (|id, keys| member(id, keys, |_| ()), |id| member(id, 9, |own| own.is_copy = true));

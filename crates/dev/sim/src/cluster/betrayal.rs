@@ -11,8 +11,8 @@ use raft::{Entry, Index, MemberId, Role};
 use replica::{Finding, OtherCluster, StartedMember};
 use store::Store;
 
-use super::raw_damage;
 use super::world::World;
+use super::{only_copy, raw_damage};
 use crate::boot::{self, BootError, Identity, SNAP_DIR, WAL_DIR};
 
 const STEPS_BETWEEN_TRIALS: u64 = 1000;
@@ -35,6 +35,8 @@ impl World {
             self.lose_sector(&copy(&disk), identity)?;
             self.lose_pages(&copy(&disk), identity)?;
             raw_damage::run_trials(&copy(&disk), identity, seed, &mut self.summary)?;
+            let is_tried = only_copy::run_trial(copy(&disk), identity, &mut self.rng)?;
+            self.summary.only_copies += u64::from(is_tried);
             self.old_disks.insert(id, disk);
         }
         Ok(())
@@ -162,6 +164,12 @@ impl World {
                     has_leader: true,
                     members: members.list.values().cloned().collect(),
                 };
+                let store::Member { name, peer_urls, .. } = &members.list[&id];
+                if lifecycle::wait::admit_first_member(name, peer_urls, [other.members.clone()].into_iter())
+                    .is_ok()
+                {
+                    return Err(format!("member {id} bootstraps its cluster again").into());
+                }
                 let finding = Finding::of_other_cluster(&other, leader, &own, origin, true);
                 if own.list.len() == 1 && own.removed.is_empty() && finding != Some(Finding::SecondCluster) {
                     return Err(format!("member {id} becomes a second cluster").into());

@@ -19,6 +19,7 @@ mod members_file;
 mod membership;
 mod messages;
 mod network;
+mod only_copy;
 mod program;
 mod quota;
 mod raw_damage;
@@ -139,6 +140,8 @@ pub struct Summary {
     pub refused_entries: u64,
     /// Members that have ended because they came back without entries.
     pub bans: u64,
+    /// Members that have remembered a conflict with a leader across a power loss.
+    pub only_copies: u64,
     /// Completed repairs.
     pub repairs: u64,
     /// Power losses during repairs.
@@ -311,6 +314,7 @@ impl std::ops::AddAssign for Summary {
         self.refused_copies += other.refused_copies;
         self.refused_entries += other.refused_entries;
         self.bans += other.bans;
+        self.only_copies += other.only_copies;
         self.repairs += other.repairs;
         self.interrupted_repairs += other.interrupted_repairs;
         self.restored_states += other.restored_states;

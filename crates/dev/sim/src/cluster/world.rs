@@ -195,7 +195,10 @@ impl World {
         if self.damage.is_none() {
             boot::check_outline(&disk, false).map_err(|error| error.0)?;
         }
-        let started = match boot::try_boot(&disk, identity, false, &mut self.rng, mutation) {
+        // Some members have `--force-new-cluster` in their settings from their first start on.
+        let is_new = !wal::Wal::exists(&disk, boot::WAL_DIR.as_ref());
+        let has_force_flag = if is_new { id % 3 == 0 } else { boot::database(&disk).is_forced() };
+        let started = match boot::try_boot(&disk, identity, has_force_flag, &mut self.rng, mutation) {
             Ok(Ok(started)) => started,
             Ok(Err(error)) => {
                 let finding = error.finding().ok_or("a start is refused without a finding")?;

@@ -157,6 +157,12 @@ impl Process {
                         self.applier.database().update_log_status(|log_status| log_status.loss = loss);
                     stored.map_err(|error| Halt::Exited(error.to_string()))?;
                 }
+                Work::Conflict(has_conflict) => {
+                    let database = self.applier.database();
+                    let stored =
+                        database.update_log_status(|log_status| log_status.has_conflict = has_conflict);
+                    stored.map_err(|error| Halt::Exited(error.to_string()))?;
+                }
                 Work::CheckLink(peer) => self.out.push(Outgoing::LinkCheck(peer.0)),
                 Work::Send(messages) => self.send(messages, env.log_model)?,
                 Work::Persist { job, inline } => {

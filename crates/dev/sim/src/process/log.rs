@@ -151,9 +151,9 @@ impl Process {
             self.out.push(Outgoing::Received { from, ok: false });
             return Ok(format!("refused a snapshot: {error:?}"));
         }
-        if !self.applier.database().data_status().accepts_snapshot(from) {
+        if let Err(finding) = self.applier.database().data_status().admit_snapshot(from) {
             self.out.push(Outgoing::Received { from, ok: false });
-            return Ok("refused a snapshot during a dispute".into());
+            return Ok(format!("refused a snapshot: {finding:?}"));
         }
         let index = message.snapshot.as_ref().map(|snapshot| snapshot.index).unwrap_or_default();
         self.next_id += 1;

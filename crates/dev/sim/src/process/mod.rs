@@ -301,11 +301,11 @@ impl Process {
         let compaction = AutoCompaction::new(retain, now_ms, store.revision());
         let applied = restored.applied;
         let snapshot = (restored.snapshot_index, restored.snapshot_term);
-        let mut node =
-            Node::new(config, restored).map_err(|error| format!("the node does not start: {error}"))?;
+        let log_status = boot::database(disk).load_status().unwrap_or_default().log_status;
+        let mut node = Node::new(node::Config { loss: log_status.loss, ..config }, restored)
+            .map_err(|error| format!("the node does not start: {error}"))?;
         // Half of the members have a database that fills their volume.
         node.restore_spilled(&files.survey(snapshot, if seed % 4 < 2 { u64::MAX } else { 0 }));
-        let log_status = boot::database(disk).load_status().unwrap_or_default().log_status;
         let mut consensus = Consensus::new(node, log_status);
         consensus.inject(mutation);
         let mut applier =

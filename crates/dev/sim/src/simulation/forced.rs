@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use disk::MemDisk;
-use raft::{Entry, Index, RestoredState};
+use raft::{Entry, RestoredState};
 
 use super::{Run, Simulation};
 use crate::Mutation;
@@ -20,8 +20,8 @@ pub(crate) struct Survivor {
 
 impl Survivor {
     /// Starts the member with `--force-new-cluster` until one start has succeeded, and without the flag afterwards.
-    /// Injects the faults of a [`Simulation`]. The member must become the only one, and must keep all entries that it
-    /// knows to be committed. `ledger` is that of its cluster.
+    /// Injects the faults of a [`Simulation`]. The member must become the only one, and must keep all its entries.
+    /// `ledger` is that of its cluster.
     ///
     /// Returns false if the member has refused to start for a valid reason.
     pub fn force_new_cluster(
@@ -35,6 +35,10 @@ impl Survivor {
         let mut run = Run::new(&plan)?;
         run.identity = self.identity;
         run.disk = self.disk.copy_after_crash(seed);
+        // If the member has had the flag, it has started without it since.
+        let forgotten =
+            boot::database(&run.disk).update_log_status(|log_status| log_status.is_forced = false);
+        forgotten.map_err(|error| RunError { what: error.to_string(), timeline: run.timeline.clone() })?;
         run.trace(|| format!("=== m{} starts alone with --force-new-cluster", self.identity.member));
         let done = run.force_new_cluster(&self.disk, ledger);
         done.map_err(|what| RunError { what: format!("forced new cluster: {what}"), timeline: run.timeline })
@@ -54,11 +58,7 @@ impl Run<'_> {
         if self.ledger.latest_model().removed.contains(&id) {
             return self.check_refusal(&before.restored, "was removed").map(|()| false);
         }
-        // The only voter may have acknowledged all its entries, also those after a change of the members.
-        let voters = self.ledger.latest_model().members.iter().filter(|(_, is_learner)| !**is_learner);
-        let is_only_voter = voters.map(|(id, _)| *id).eq([id]);
-        let own_end = before.restored.entries.last().filter(|_| is_only_voter);
-        self.commit_before_force = Some(own_end.map_or(commit, |last| last.index));
+        self.entries_before_force = Some(before.restored.entries);
         self.run_all_lifetimes()?;
         let (members, only_voter) = (&self.ledger.latest_model().members, BTreeMap::from([(id, false)]));
         if *members != only_voter {
@@ -81,11 +81,12 @@ impl Run<'_> {
     }
 }
 
-/// Checks that a forced start has discarded all requests above `commit`, the commit index before it.
-pub(super) fn check_discarded(restored: &RestoredState, commit: Index) -> Result<(), String> {
-    let is_request = |entry: &&Entry| !entry.changes_members() && !entry.data.is_empty();
-    match restored.entries.iter().filter(is_request).find(|entry| entry.index > commit) {
-        Some(entry) => Err(format!("the uncommitted entry {} was kept", entry.index)),
+/// Checks that a forced start has committed all requests that the log had `before` it. Any may have been acknowledged.
+pub(super) fn check_kept(restored: &RestoredState, before: &[Entry]) -> Result<(), String> {
+    let is_kept =
+        |entry: &Entry| entry.index <= restored.hard_state.commit && restored.entries.contains(entry);
+    match before.iter().find(|entry| !entry.changes_members() && !is_kept(entry)) {
+        Some(entry) => Err(format!("the entry {} was dropped", entry.index)),
         None => Ok(()),
     }
 }

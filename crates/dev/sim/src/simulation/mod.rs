@@ -4,7 +4,6 @@ mod forced;
 
 use disk::MemDisk;
 pub(crate) use forced::Survivor;
-use raft::Index;
 
 use crate::boot::{self, Identity};
 use crate::failure::{Failure, RunError};
@@ -151,8 +150,8 @@ impl std::ops::AddAssign for Report {
 struct Run<'a> {
     plan: &'a Simulation,
     identity: Identity,
-    /// The commit index of the member, if its next start has the flag `--force-new-cluster`.
-    commit_before_force: Option<Index>,
+    /// The log of the member, if its next start has the flag `--force-new-cluster`.
+    entries_before_force: Option<Vec<raft::Entry>>,
     rng: Rng,
     disk: MemDisk,
     ledger: Ledger,
@@ -171,7 +170,7 @@ impl Run<'_> {
         Ok(Run {
             plan,
             identity: Identity { member: MEMBER, initial_members: 1, no_fsync, has_lease_checkpoints: false },
-            commit_before_force: None,
+            entries_before_force: None,
             rng: Rng::new(plan.seed),
             disk: MemDisk::new(plan.seed),
             ledger,
@@ -297,14 +296,14 @@ impl Run<'_> {
         let started = boot::boot(
             &self.disk,
             self.identity,
-            self.commit_before_force.is_some(),
+            self.entries_before_force.is_some(),
             &mut self.rng,
             self.plan.mutation,
         )
         .map_err(|error| to_halt(self, error.0))?;
         self.trace(|| boot::describe(&started));
-        if let Some(commit) = self.commit_before_force.take() {
-            forced::check_discarded(&started.restored, commit).map_err(Halt::Violation)?;
+        if let Some(before) = self.entries_before_force.take() {
+            forced::check_kept(&started.restored, &before).map_err(Halt::Violation)?;
         }
         self.ledger.check_single_member_start(&started.restored, &started.store).map_err(Halt::Violation)?;
         self.log_model.check_start(&started.restored).map_err(Halt::Violation)?;

@@ -71,7 +71,7 @@ impl Member {
         let members = (1..=count).map(boot::member_info).collect();
         let start = FirstStart::Create(Ids { member: id, cluster: CLUSTER }, members);
         let StartedMember { wal, store, restored, .. } =
-            dir.first_start(&boot::Env::default(), start).map_err(|error| error.to_string())?;
+            dir.first_start(&boot::Env::default(), start, false).map_err(|error| error.to_string())?;
 
         // No member needs a snapshot from the leader, and slow stages move no leadership.
         let config = node::Config {

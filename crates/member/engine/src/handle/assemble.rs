@@ -137,14 +137,17 @@ pub fn assemble(parts: Parts, restored: RestoredMember) -> Result<(Arc<Engine>, 
         1 => Vec::new(),
         _ => files.survey((snapshot_index, restored.restored.snapshot_term), store.reader().size_bytes()),
     };
-    let mut node = Node::new(node_config(&parts.config, member_id, snapshot_index), restored.restored)
+    let log_status = parts.database.data_status().log_status;
+    let config =
+        node::Config { loss: log_status.loss, ..node_config(&parts.config, member_id, snapshot_index) };
+    let mut node = Node::new(config, restored.restored)
         .map_err(|error| LaunchError::Data(replica::DataDirError::DamagedLog(error.to_string())))?;
     node.restore_spilled(&older_entries);
     let ((raft, raft_jobs), (wal, wal_jobs), (snap, snap_jobs)) = (mailbox(), mailbox(), mailbox());
     let ((apply, apply_jobs), (commit, commit_jobs)) = (mailbox(), mailbox());
     let mut threads = Threads { handles: HashMap::new(), raft, wal, snap, apply, commit };
 
-    let consensus = Consensus::new(node, parts.database.data_status().log_status);
+    let consensus = Consensus::new(node, log_status);
     let synced = consensus.synced().clone();
     let ids = Ids { member: member_id, cluster: cluster_id };
     let engine = Arc::new(new_engine(&parts, ids, &store, applied, &consensus, &mut threads)?);

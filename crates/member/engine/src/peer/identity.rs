@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use http::{HeaderMap, HeaderValue};
 use parking_lot::Mutex;
 use raft::MemberId;
+use replica::LogStatus;
 use store::Version;
 
 use super::{Peers, parse_id};
@@ -35,6 +36,8 @@ pub const INCARNATION: &str = "x-balsa-incarnation";
 pub const ORIGIN: &str = "x-balsa-restored";
 /// Header of Raft's requests with the [`replica::DataStatus::first_request`] of its sender.
 pub const HISTORY: &str = "x-balsa-history";
+/// Header of Raft's requests with the [`replica::LogStatus::rewound_s`] of its sender.
+const REWOUND: &str = "x-balsa-rewound";
 /// Header of each response to `/members` with the name of the responding member.
 const MEMBER_NAME: &str = "x-balsa-member";
 
@@ -121,6 +124,15 @@ impl Identity {
         }
         if header_str(headers, CLUSTER_ID) != format!("{:x}", self.cluster_id) {
             log_refusal("request cluster ID mismatch");
+            if self.may_log_origin() {
+                log::warning!(
+                    "refused a member of another cluster. After a restore, the two may come from different snapshots, tools \
+                     or flags, or only one of them was restored: restore all members alike, and stop those of the old cluster",
+                    "local-member-restored" = self.origin.clone().unwrap_or_default(),
+                    "remote-peer-id" = header_str(headers, SERVER_FROM).to_owned(),
+                    "remote-peer-restored" = header_str(headers, ORIGIN).to_owned()
+                );
+            }
             return Err(Incompatible::Cluster);
         }
         if let Some(own) =
@@ -183,6 +195,17 @@ impl Peers {
         if let Some(history) = self.0.deps.files.database.data_status().first_request {
             headers.insert(HISTORY, history.into());
         }
+        if let Some(time_s) = self.rewound_s() {
+            headers.insert(REWOUND, time_s.into());
+        }
+    }
+
+    /// Returns the Unix time at which the cluster has last gone back to an earlier state, if this member or a peer knows it.
+    pub fn rewound_s(&self) -> Option<u64> {
+        let own = self.0.deps.files.database.data_status().log_status.rewound_s;
+        let own =
+            own.map(|time_s| if time_s == LogStatus::JUST_REWOUND { crate::unix_seconds() } else { time_s });
+        own.max(*self.0.rewound_s.lock())
     }
 
     /// Refuses such a request from a cluster that only has the same ids. Raft would take its snapshot, and would join the
@@ -197,7 +220,13 @@ impl Peers {
                     "reason" = finding.explain(self.0.deps.files.database.member_name())
                 );
             }
-        })
+        })?;
+
+        // Members that join after a recovery learn of it in this way.
+        let theirs = header_str(headers, REWOUND).parse().ok().min(Some(crate::unix_seconds()));
+        let mut known = self.0.rewound_s.lock();
+        *known = known.max(theirs);
+        Ok(())
     }
 
     /// Adds the sender of a request as a remote peer, so that this member can respond to its messages.

@@ -103,6 +103,8 @@ struct Shared {
     watched: prefix_reads::WatchedPrefixes,
     /// Id and URLs of the last unknown member that has asked for a stream.
     unknown_peer: tokio::sync::watch::Sender<Option<(MemberId, Vec<String>)>>,
+    /// What peers have said about [`Peers::rewound_s`].
+    rewound_s: Mutex<Option<u64>>,
 }
 
 /// Why a message from a peer was rejected.
@@ -133,6 +135,7 @@ impl Peers {
             entries: Mutex::default(),
             watched: RwLock::default(),
             unknown_peer: tokio::sync::watch::Sender::new(None),
+            rewound_s: Mutex::default(),
         }));
         peers.set_members(members);
         peers

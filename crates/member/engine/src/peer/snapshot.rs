@@ -194,7 +194,11 @@ impl Peers {
             Err(SnapshotError::Outdated) => return Err(self.refuse_old(message)),
             Err(SnapshotError::Invalid) => return Err(Rejected::InvalidSnapshot.into()),
         }
-        if !self.0.deps.files.database.data_status().accepts_snapshot(message.from.0) {
+        if let Err(finding) = self.0.deps.files.database.data_status().admit_snapshot(message.from.0) {
+            // A dispute can end by itself, but the leader's log never grows back.
+            if finding == replica::Finding::OnlyCopy {
+                self.0.deps.failure.contradict(finding);
+            }
             return Err(ReceiveError::Save(CopyError::Suspect.to_string()));
         }
         log::info!(

@@ -1,4 +1,4 @@
-//! Compares the flags with the stored members. Warns of those that can end the cluster, and stores new peer URLs.
+//! Compares the flags with the stored members. Warns of those that have no effect, and stores new peer URLs.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -9,7 +9,9 @@ use raft::ConfChangeKind;
 use crate::Engine;
 
 const INTERVAL: Duration = Duration::from_secs(1);
-const WARNING_INTERVAL: Duration = Duration::from_secs(600);
+const WARNING_INTERVAL: Duration = Duration::from_secs(30);
+/// Time without a leader after which the quorum counts as lost, in election timeouts.
+const LOST_QUORUM_TIMEOUTS: u32 = 3;
 
 /// Returns whether this member advertises other peer URLs than the cluster has stored for it.
 pub fn has_other_peer_urls(engine: &Engine) -> bool {
@@ -20,7 +22,7 @@ pub fn has_other_peer_urls(engine: &Engine) -> bool {
 
 /// Runs while a flag needs it.
 pub async fn run(engine: Arc<Engine>) {
-    let (config, mut warned) = (engine.config(), None::<(Instant, usize)>);
+    let config = engine.config();
     if has_other_peer_urls(&engine) && !config.update_peer_urls {
         log::warning!(
             "the cluster has other peer URLs for this member; if its address has changed, start all members with \
@@ -31,17 +33,19 @@ pub async fn run(engine: Arc<Engine>) {
             )
         );
     }
+    let patience = Duration::from_millis(config.election_ms) * LOST_QUORUM_TIMEOUTS;
+    let mut next_warning = Instant::now() + patience;
     while (config.force_new_cluster || config.update_peer_urls) && !engine.is_stopping() {
-        let count = engine.store().members().list.len();
-        if config.force_new_cluster
-            && warned.is_none_or(|(at, known)| count > known || at.elapsed() > WARNING_INTERVAL)
-        {
+        if engine.leadership().has_leader() {
+            next_warning = Instant::now() + patience;
+        } else if config.force_new_cluster && Instant::now() >= next_warning {
             log::warning!(
-                "remove --force-new-cluster from the settings now; with it, the next start removes all other members again"
+                "there is no quorum, and --force-new-cluster is ignored because it has had its effect; if the other members \
+                 are lost for good, stop this one, and run 'etcdutl recover' on its data directory",
+                "data-dir" = &config.data_dir
             );
-            warned = Some((Instant::now(), count));
+            next_warning = Instant::now() + WARNING_INTERVAL;
         }
-        warned = warned.map(|(at, _)| (at, count));
         if config.update_peer_urls && engine.leadership().is_leader() {
             store_urls(&engine).await;
         }

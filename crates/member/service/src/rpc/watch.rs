@@ -194,6 +194,7 @@ async fn create(
         prev_kv: create.prev_kv,
         fragment: create.fragment,
         progress_notify: create.progress_notify,
+        is_of_lost_history: crate::future_watches::must_cancel(&call.member, create.start_revision).await,
     };
     let is_announced = spec.progress_notify
         && call

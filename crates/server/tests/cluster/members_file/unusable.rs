@@ -119,10 +119,11 @@ fn damaged_member_with_writes_that_the_others_have_lost_is_not_repaired() {
     cluster.put_many(0, "other", 30);
 
     zero_first_pages(&data_dir(&cluster, 2).join("member/snap/db"));
-    let before = contents(&data_dir(&cluster, 2));
+    let mut before = contents(&data_dir(&cluster, 2));
     cluster.members[2].flags.push("--auto-repair".into());
     cluster.spawn(2);
     cluster.wait_log(2, "neither repaired nor replaced");
+    before.insert(data_dir(&cluster, 2).join("member/data.only-copy"), Vec::new());
     assert!(contents(&data_dir(&cluster, 2)) == before);
 }
 

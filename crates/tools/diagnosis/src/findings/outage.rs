@@ -232,9 +232,23 @@ pub(super) fn strays(report: &Report) -> Vec<Finding> {
 /// Finds flags that will cause an outage.
 pub(super) fn flags(report: &Report) -> Vec<Finding> {
     let is_forced = |responses: &MemberResponses| {
-        responses.health().flags.force_new_cluster
-            || flag(responses, "force-new-cluster").is_some_and(|value| value.is_empty() || value == "true")
+        let has_flag =
+            flag(responses, "force-new-cluster").is_some_and(|value| value.is_empty() || value == "true");
+        let flags = &responses.health().flags;
+        flags.force_new_cluster || has_flag && !flags.force_is_ignored
     };
+    let has_leader = responding(report).any(|(_, responses)| responses.health().leader_id.is_some());
+    let ignored = names(report, |responses| responses.health().flags.force_is_ignored).map(|names| {
+        let problem = format!("{names} still has --force-new-cluster. The flag has had its effect, and further starts ignore it.");
+        match has_leader {
+            true => finding(super::Severity::Note, problem, "Remove the flag from its settings."),
+            false => finding(
+                Warning,
+                problem,
+                "The flag brings no quorum back. If the other members are lost for good, use `etcdutl recover`.",
+            ),
+        }
+    });
     let forced = names(report, is_forced).map(|names| {
         let problem =
             format!("{names} runs with --force-new-cluster. Its next start removes all other members again.");
@@ -256,5 +270,5 @@ pub(super) fn flags(report: &Report) -> Vec<Finding> {
             advice + " If all have moved, restart them with --update-peer-urls.",
         )
     });
-    forced.into_iter().chain(moved).collect()
+    forced.into_iter().chain(ignored).chain(moved).collect()
 }

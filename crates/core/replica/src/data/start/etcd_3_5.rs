@@ -85,7 +85,8 @@ mod tests {
     /// Creates a directory in which entry 2 adds a learner and entry 3 promotes it.
     fn start_with_promoted_learner(disk: &MemDisk) -> StartedMember {
         let members = [store::Member { id: 1, ..Default::default() }];
-        let mut started = data_dir(disk).create(&Env, Ids { member: 1, cluster: 1 }, &members).unwrap();
+        let mut started =
+            data_dir(disk).create(&Env, Ids { member: 1, cluster: 1 }, &members, Default::default()).unwrap();
         let added = store::ConfChangeContext { member: learner(), is_promote: false };
         let promoted = store::ConfChangeContext {
             member: store::Member { id: LEARNER, ..Default::default() },

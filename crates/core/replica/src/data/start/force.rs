@@ -1,5 +1,7 @@
 //! `--force-new-cluster`: makes this member the only one, after the cluster has lost its quorum for good.
 //!
+//! The whole log is committed, because a crash can lose the commit index of acknowledged entries.
+//!
 //! The other members are removed by log entries. Members that join later apply these entries, too, so the entries must
 //! be valid by the usual rules. A member that was removed can therefore not be added again.
 
@@ -12,27 +14,29 @@ use super::{DataDirError, Log, Result, StartEnv, StartEvent};
 /// Peer URL of a member whose log does not contain its own addition yet, as in etcd.
 const DEFAULT_PEER_URL: &str = "http://localhost:2380";
 
-/// Commits the whole log if this member is the only voter already. It has acknowledged those entries, although a crash
-/// may have lost the commit index.
-pub(super) fn commit_own_entries<W>(log: &mut Log<W>, store: &Store, member_id: u64) {
-    if let Some(last) = log.entries.last().map(|entry| entry.index)
-        && committed_members(log, store).voters().eq([member_id])
-    {
-        log.hard_state.commit = log.hard_state.commit.max(last);
-    }
-}
-
-fn committed_members<W>(log: &Log<W>, store: &Store) -> Members {
-    let committed = log.entries.iter().take_while(|entry| entry.index <= log.hard_state.commit);
+/// Returns the members after the whole log, and the uncommitted entries from the first one that would remove this member.
+/// Such a removal is replaced by an empty entry.
+fn keep_member<W>(log: &Log<W>, store: &Store, member_id: u64) -> (Members, Vec<Entry>) {
     let mut members = store.members().clone();
-    for entry in committed.filter(|entry| entry.index.0 > store.consistent_index()) {
-        // A committed change may be refused, too. It then has no effect.
+    let mut rewritten = Vec::new();
+    for entry in log.entries.iter().filter(|entry| entry.index.0 > store.consistent_index()) {
+        let before =
+            (entry.index > log.hard_state.commit && entry.changes_members()).then(|| members.clone());
+        // A change that is refused has no effect.
         let _ = preview(store, &mut members, entry);
+
+        let is_removed = |members: &Members| members.removed.contains(&member_id);
+        if let Some(before) = before.filter(|before| !is_removed(before) && is_removed(&members)) {
+            members = before;
+            rewritten.push(Entry { term: entry.term, index: entry.index, ..Entry::default() });
+        } else if !rewritten.is_empty() {
+            rewritten.push(entry.clone());
+        }
     }
-    members
+    (members, rewritten)
 }
 
-/// Returns the entries that make this member the only voter and remove all others.
+/// Returns the entries that make this member the only voter and remove all others. They may overwrite the end of the log.
 ///
 /// # Errors
 /// The store would refuse one of these entries, or the log has the record of an uncommitted snapshot.
@@ -50,14 +54,15 @@ pub(super) fn plan<W>(
     if wal::highest_snapshot_index(database.disk.as_ref(), &dir.log.dir)? > hard_state.commit {
         return Err(refusal("it was interrupted while it saved a snapshot from the leader".into()));
     }
-    let mut members = committed_members(log, store);
+    let (mut members, mut forced) = keep_member(log, store, member_id);
 
-    // A member that has never received a message has the term 0, which is not valid for entries.
-    let term = hard_state.term.max(Term(1));
-    let mut forced = Vec::new();
-    for change in changes(&members, member_id) {
+    // A member that has never received a message has the term 0, which is not valid for entries. A crash can keep
+    // entries, and lose the hard state with their term.
+    let term = hard_state.term.max(log.entries.last().map_or(Term(1), |entry| entry.term));
+    let end = log.last_index().max(hard_state.commit);
+    for (count, change) in (1..).zip(changes(&members, member_id)) {
         let data = codec::encode_conf_change(&change);
-        let index = Index(hard_state.commit.0 + forced.len() as u64 + 1);
+        let index = Index(end.0 + count);
         let entry = Entry { term, index, kind: EntryKind::ConfChange, data };
         preview(store, &mut members, &entry).map_err(|error| match error {
             ApplyError::IdRemoved => refusal("it was removed from its cluster".into()),
@@ -68,22 +73,20 @@ pub(super) fn plan<W>(
     Ok(forced)
 }
 
-/// Replaces the uncommitted entries by those of [`plan`], and commits them. The result is durable, so later starts do not
-/// need the flag.
+/// Appends the entries of [`plan`], and commits the whole log. The result is durable, so later starts do not need the flag.
 pub(super) fn write(env: &impl StartEnv, log: &mut Log, forced: Vec<Entry>) -> Result<()> {
     let Log { wal, hard_state, entries, .. } = log;
-    let committed = entries.partition_point(|entry| entry.index <= hard_state.commit);
-    hard_state.term = hard_state.term.max(Term(1));
-    let count = entries.len() - committed;
-    // Entries in the WAL can only be discarded by overwriting the first of them.
-    assert!(count == 0 || !forced.is_empty(), "the only member has committed all its entries");
+    let count = entries.iter().filter(|entry| entry.index > hard_state.commit).count();
+    env.report(StartEvent::CommittingEntries { count });
 
-    env.report(StartEvent::DiscardingEntries { count });
-    hard_state.commit = Index(hard_state.commit.0 + forced.len() as u64);
+    entries.retain(|entry| forced.first().is_none_or(|first| entry.index < first.index));
+    entries.extend_from_slice(&forced);
+    if let Some(last) = entries.last() {
+        hard_state.term = hard_state.term.max(last.term);
+        hard_state.commit = last.index;
+    }
     wal.append(Some(hard_state), &forced)?;
     wal.sync()?;
-    entries.truncate(committed);
-    entries.extend(forced);
     Ok(())
 }
 
@@ -146,7 +149,7 @@ mod tests {
     /// applied.
     fn files(changes: &[ConfChange], commit: u64) -> MemDisk {
         let disk = MemDisk::new(0);
-        let mut wal = data_dir(&disk).join(&Env, IDS).unwrap().wal;
+        let mut wal = data_dir(&disk).join(&Env, IDS, Default::default()).unwrap().wal;
         let entry = |(index, change)| Entry {
             term: Term(1),
             index: Index(index),
@@ -183,16 +186,36 @@ mod tests {
     }
 
     #[test]
-    fn discarded_entries_do_not_return_after_a_restart() {
-        assert_only_voter(&files(&[add(member(1)), add(member(2)), add(member(3))], 2));
+    fn entries_after_the_stored_commit_index_are_kept() {
+        let changes = [add(member(1)), add(member(2)), add(member(3))];
+        let disk = files(&changes, 2);
+        assert_eq!(force(&disk).unwrap().restored.entries[2].data, codec::encode_conf_change(&changes[2]));
+        assert_only_voter(&disk);
     }
 
     #[test]
-    fn only_voter_keeps_the_entries_after_its_stored_commit_index() {
-        let changes = [add(member(1)), add(Member { is_learner: true, ..member(2) })];
-        let disk = files(&changes, 1);
-        assert_eq!(force(&disk).unwrap().restored.entries[1].data, codec::encode_conf_change(&changes[1]));
+    fn uncommitted_removal_of_this_member_is_left_out() {
+        let changes = [add(member(1)), add(member(2)), remove(1), add(member(3))];
+        let disk = files(&changes, 2);
+        let entries = force(&disk).unwrap().restored.entries;
+        assert!(entries[2].data.is_empty());
+        assert_eq!(entries[3].data, codec::encode_conf_change(&changes[3]));
         assert_only_voter(&disk);
+    }
+
+    #[test]
+    fn flag_acts_again_only_after_a_start_without_it() {
+        let disk = files(&[add(member(1)), add(member(2))], 2);
+        let StartedMember { mut wal, .. } = force(&disk).unwrap();
+        let data = codec::encode_conf_change(&add(member(3)));
+        wal.append(None, &[Entry { term: Term(1), index: Index(4), kind: EntryKind::ConfChange, data }])
+            .unwrap();
+        wal.close().unwrap();
+
+        let entry_count = |started: Result<StartedMember>| started.unwrap().restored.entries.len();
+        assert_eq!(entry_count(force(&disk)), 4);
+        assert_eq!(entry_count(restart(&disk)), 4);
+        assert_eq!(entry_count(force(&disk)), 5);
     }
 
     #[test]
@@ -228,7 +251,7 @@ mod tests {
             (vec![add(default_url)], "it cannot be added"),
         ] {
             let commit = changes.len();
-            let disk = files(&[changes, vec![add(member(3))]].concat(), commit as u64);
+            let disk = files(&[changes, vec![add(member(4))]].concat(), commit as u64);
             let refused = force(&disk).err().unwrap().to_string();
             assert!(refused.contains(reason), "{refused}");
             assert_eq!(restart(&disk).unwrap().restored.entries.len(), commit + 1);

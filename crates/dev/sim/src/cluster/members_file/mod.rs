@@ -24,6 +24,9 @@ const ID_STRIDE: u64 = 10;
 /// [`membership::HOLD_MS`] at the scale of a run.
 const HOLD_MS: u64 = 1500;
 
+/// The date in each members file. The wall clock passes it when the cluster has elected its first leader.
+const BOOTSTRAP_UNTIL_S: u64 = 1;
+
 fn host_of(id: u64) -> u64 {
     id % ID_STRIDE
 }
@@ -39,7 +42,8 @@ struct File {
 impl File {
     fn new(hosts: BTreeSet<u64>) -> File {
         let line = |host: &u64| format!("m{host}={}\n", member_info(*host).peer_urls[0]);
-        File { text: hosts.iter().map(line).collect(), hosts }
+        let text = String::from_iter(hosts.iter().map(line)) + &List::bootstrap_line(BOOTSTRAP_UNTIL_S);
+        File { text, hosts }
     }
 
     fn parse(&self) -> Option<List> {

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use lifecycle::wait::{Action, Blocker, Files, NewCluster, Situation, Waiter};
+use lifecycle::wait::{Action, Files, NewCluster, Situation, Waiter};
 use membership::{History, Listed};
 use replica::Finding;
 
 use super::rounds::{Phase, Task};
-use super::{HOLD_MS, HOSTS, host_of};
+use super::{BOOTSTRAP_UNTIL_S, HOLD_MS, HOSTS, host_of};
 use crate::boot::{self, CLUSTER, Identity, WAL_DIR, member_info};
 use crate::cluster::member::{Departure, Member};
 use crate::cluster::world::World;
@@ -69,6 +69,7 @@ impl World {
         let own = &self.fleet.hosts[&host];
         let mut situation = Situation {
             name: member_info(host).name,
+            now_s: if self.ledger.leader_count() > 0 { BOOTSTRAP_UNTIL_S } else { 0 },
             repairs: self.damage.is_some(),
             files: own.task.waiting.files.clone(),
             list: Some(own.file.parse().ok_or_else(|| "the members file".into())),
@@ -83,11 +84,6 @@ impl World {
         if !own.has_data {
             situation.new_cluster =
                 Some(NewCluster { id: self.new_cluster_id(host), own: member_info(host) });
-            // `--initial-cluster-state=existing` is set only where nothing else can prevent a second cluster.
-            if self.ledger.leader_count() > 0 && others.iter().all(|other| !self.fleet.hosts[other].has_data)
-            {
-                situation.blocker = Some(Blocker::Lasting("the cluster exists".into()));
-            }
         }
         situation
     }
@@ -131,6 +127,11 @@ impl World {
         let waiting = &mut self.fleet.host(host).task.waiting;
         let action = waiting.waiter.decide(now_ms, &situation);
         waiting.replace = None;
+        if waiting.waiter.holds_only_copy(&situation) {
+            // After a failure, the next round tries again.
+            let _ = boot::database(&self.members[&id].disk)
+                .update_log_status(|status| status.has_conflict = true);
+        }
         if situation.own_list().is_some() {
             self.trace(id, || format!("the start table says {action:?}"));
         }

@@ -46,11 +46,14 @@ pub async fn page(member: &Member, reason: Option<&str>) -> String {
     let certificates: Vec<_> = stats.certificates.lock().iter().cloned().map(certificate).collect();
     fields
         .extend([health_field("syncs", Syncs { wal, database }), health_field("certificates", certificates)]);
-    let (update_peer_urls, force_new_cluster) =
-        (member.config().update_peer_urls, member.config().force_new_cluster);
-    let peer_urls_differ = engine::task::flags::has_other_peer_urls(member);
-    if peer_urls_differ || update_peer_urls || force_new_cluster {
-        fields.push(health_field("flags", Flags { peer_urls_differ, update_peer_urls, force_new_cluster }));
+    let flags = Flags {
+        peer_urls_differ: engine::task::flags::has_other_peer_urls(member),
+        update_peer_urls: member.config().update_peer_urls,
+        force_new_cluster: false,
+        force_is_ignored: member.config().force_new_cluster,
+    };
+    if flags.peer_urls_differ || flags.update_peer_urls || flags.force_is_ignored {
+        fields.push(health_field("flags", flags));
     }
     if member.config().has_root_password() && !member.store().auth().enabled {
         fields.push(health_field("root_password_unused", true));

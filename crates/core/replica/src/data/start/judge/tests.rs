@@ -19,7 +19,7 @@ fn member(voters: u64, saved: u64, applied: u64) -> MemDisk {
     let disk = MemDisk::new(0);
     let members = Vec::from_iter((1..=voters).map(|id| store::Member { id, ..Default::default() }));
     let StartedMember { mut wal, mut store, restored, .. } =
-        data_dir(&disk).create(&Env, Ids { member: 1, cluster: 1 }, &members).unwrap();
+        data_dir(&disk).create(&Env, Ids { member: 1, cluster: 1 }, &members, Default::default()).unwrap();
     restored.entries.iter().for_each(|entry| drop(apply_conf_change(&mut store, entry)));
     for nth in 1..=saved.max(applied) {
         let put =
@@ -175,7 +175,7 @@ fn only_a_follower_of_go_etcd_may_be_ahead_of_its_log() {
 #[test]
 fn log_that_contradicts_itself_is_refused() {
     let nameless = MemDisk::new(0);
-    drop(data_dir(&nameless).create(&Env, Ids { member: 0, cluster: 1 }, &[]).unwrap());
+    drop(data_dir(&nameless).create(&Env, Ids { member: 0, cluster: 1 }, &[], Default::default()).unwrap());
     assert_refused(&nameless, "no member id");
 
     let mut log = data_dir(&member(3, 5, 5)).log.read(false).unwrap();
@@ -189,8 +189,9 @@ fn only_a_restore_by_etcdctl_3_4_may_leave_the_term_of_the_old_cluster() {
     for is_restored in [false, true] {
         let disk = MemDisk::new(0);
         let members = [store::Member { id: 1, ..Default::default() }];
-        let StartedMember { mut wal, mut store, restored, .. } =
-            data_dir(&disk).create(&Env, Ids { member: 1, cluster: 1 }, &members).unwrap();
+        let StartedMember { mut wal, mut store, restored, .. } = data_dir(&disk)
+            .create(&Env, Ids { member: 1, cluster: 1 }, &members, Default::default())
+            .unwrap();
         restored.entries.iter().for_each(|entry| drop(apply_conf_change(&mut store, entry)));
         store.commit().unwrap();
         let mut backend = store.into_backend();

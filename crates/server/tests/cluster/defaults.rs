@@ -1,0 +1,198 @@
+//! Procedures that lose data or give wrong results under Go etcd, unless the operator remembers a flag or a step.
+
+use std::fs;
+
+use cluster::http::{Request, http_get};
+
+use super::contradictions::join;
+use crate::harness::cluster::Cluster;
+use crate::harness::server::eventually;
+use crate::harness::{balsa, etcdctl, go_etcd, go_etcd_3_5_1, run, run_until};
+
+fn save(cluster: &Cluster, name: &str) -> String {
+    let path = cluster.dir.path().join(name).display().to_string();
+    cluster.ctl(0, &["snapshot", "save", &path]);
+    path
+}
+
+/// Replaces the only member with a restored one, and returns its cluster id and its revision.
+fn restore(cluster: &mut Cluster, snapshot: &str, flags: &[&str]) -> (u64, i64) {
+    cluster.kill(0);
+    fs::remove_dir_all(&cluster.members[0].data_dir).expect("a data directory");
+    let identity = cluster.members[0].restore_flags(&cluster.initial());
+    let args = ["snapshot", "restore", snapshot].into_iter().chain(identity.iter().map(String::as_str));
+    let restored = run(etcdctl(), &Vec::from_iter(args.chain(flags.iter().copied())), "");
+    assert_eq!(restored.code, Some(0), "{}", restored.err);
+    assert_eq!(restored.err.contains("--bump-revision=0 keeps the history"), flags.is_empty());
+    cluster.restart(0);
+    header(cluster)
+}
+
+fn header(cluster: &Cluster) -> (u64, i64) {
+    let response: serde_json::Value =
+        serde_json::from_str(&cluster.ctl(0, &["get", "a", "-wjson"])).expect("JSON");
+    let header = &response["header"];
+    (header["cluster_id"].as_u64().expect("an id"), header["revision"].as_i64().expect("a revision"))
+}
+
+fn assert_canceled(cluster: &Cluster, at: usize, start_revision: i64) {
+    let watched = cluster.ctl_of(&[at], &["watch", "a", &format!("--rev={start_revision}")]);
+    assert!(watched.err.contains("required revision has been compacted"), "{}", watched.err);
+}
+
+#[test]
+fn plain_restore_raises_the_revision_and_derives_the_cluster_id_from_the_keys() {
+    let mut cluster = Cluster::start_balsa(1, &[]);
+    let (original_id, _) = header(&cluster);
+    let empty = save(&cluster, "empty");
+    // The snapshots have the same revision and the same last record.
+    let [one, other] = ["one", "other"].map(|value| {
+        restore(&mut cluster, &empty, &["--bump-revision=0"]);
+        cluster.ctl(0, &["put", "a", value]);
+        cluster.ctl(0, &["put", "z", "last"]);
+        save(&cluster, value)
+    });
+
+    let (id, revision) = restore(&mut cluster, &one, &[]);
+    assert_eq!(revision, 1_000_000_003);
+    assert_canceled(&cluster, 0, 104);
+    assert_eq!(restore(&mut cluster, &one, &[]).0, id);
+    assert!(![id, original_id].contains(&restore(&mut cluster, &other, &[]).0) && id != original_id);
+
+    assert_eq!(restore(&mut cluster, &one, &["--bump-revision=7", "--mark-compacted"]), (original_id, 10));
+    assert_eq!(restore(&mut cluster, &one, &["--mark-compacted=false"]), (original_id, 3));
+}
+
+#[test]
+fn watcher_that_is_ahead_is_canceled_only_after_a_restore() {
+    let mut cluster = Cluster::start_balsa(1, &[]);
+    let snapshot = save(&cluster, "snapshot");
+    let endpoint = format!("--endpoints={}", cluster.members[0].endpoint());
+    std::thread::scope(|scope| {
+        let watcher = scope.spawn(|| run_until(etcdctl(), &[&endpoint, "watch", "a", "--rev=4"], 3));
+        cluster.wait_log(0, "watchers wait for a revision");
+        ["1", "2", "3"].into_iter().for_each(|value| drop(cluster.ctl(0, &["put", "a", value])));
+        assert_eq!(watcher.join().expect("no panic").out, b"PUT\na\n3\n");
+    });
+
+    restore(&mut cluster, &snapshot, &["--bump-revision=0"]);
+    cluster.ctl(0, &["put", "a", "new"]);
+    assert_canceled(&cluster, 0, 5);
+    cluster.kill(0);
+    cluster.restart(0);
+    assert_canceled(&cluster, 0, 5);
+}
+
+#[test]
+fn forced_start_keeps_acknowledged_writes_and_acts_once() {
+    let mut cluster = Cluster::start_balsa(3, &["--strict-reconfig-check=false"]);
+    cluster.move_leader(0);
+    cluster.ctl(0, &["put", "a", "acknowledged"]);
+    (0..3).for_each(|at| cluster.kill(at));
+    cluster.members.drain(1..).for_each(|lost| fs::remove_dir_all(&lost.data_dir).expect("a data directory"));
+    cluster.members[0].flags.push("--force-new-cluster".into());
+    cluster.restart(0);
+    assert_eq!(cluster.ctl(0, &["get", "a"]), "a\nacknowledged\n");
+
+    let joined = join(&mut cluster, &balsa(), &[]);
+    assert_canceled(&cluster, joined, 100);
+
+    cluster.kill(0);
+    cluster.kill(joined);
+    cluster.spawn(0);
+    cluster.wait_log(0, "there is no quorum, and --force-new-cluster is ignored");
+    let diagnosis = String::from_utf8(cluster.ctl_of(&[0], &["diagnostic"]).out).expect("text");
+    assert!(
+        diagnosis.contains("further starts ignore it") && diagnosis.contains("etcdutl recover"),
+        "{diagnosis}"
+    );
+    cluster.restart(joined);
+    assert_eq!(cluster.ctl(0, &["member", "list"]).lines().count(), 2);
+}
+
+#[test]
+fn first_member_beyond_loopback_creates_no_files_while_its_old_cluster_calls() {
+    let mut cluster = Cluster::unstarted(&[&balsa()], &["--strict-reconfig-check=false"]);
+    // Linux connects this address to loopback.
+    let url = format!("http://0.0.0.0:{}", cluster.members[0].peer_port);
+    let name = cluster.members[0].name.clone();
+    cluster.members[0]
+        .flags
+        .extend([format!("--initial-advertise-peer-urls={url}"), format!("--initial-cluster={name}={url}")]);
+    cluster.restart(0);
+    let second = cluster.add(&balsa());
+    let members = format!("--initial-cluster={name}={url},{}", cluster.members[second].entry());
+    cluster.members[second].flags.push(members);
+    cluster
+        .ctl(0, &["member", "add", "second", &format!("--peer-urls={}", cluster.members[second].peer_url())]);
+    cluster.restart(second);
+
+    cluster.kill(0);
+    fs::remove_dir_all(&cluster.members[0].data_dir).expect("a data directory");
+    cluster.spawn(0);
+    cluster.wait_log(0, "would bootstrap a second cluster");
+    assert_eq!(cluster.wait_exit(0), Some(1));
+    assert!(!cluster.members[0].data_dir.join("member/wal").exists());
+
+    cluster.kill(second);
+    cluster.restart(0);
+}
+
+#[test]
+#[ignore = "external: Go etcd 3.5.1"]
+fn voter_that_differs_from_a_quorum_of_go_voters_stops_serving() {
+    let go = go_etcd_3_5_1();
+    let mut cluster = Cluster::unstarted(&[&go.etcd, &go.etcd, &balsa()], &[]);
+    cluster.members[2].flags.extend(go.emulation_flags());
+    (0..3).for_each(|at| cluster.spawn(at));
+    (0..3).for_each(|at| cluster.wait(at));
+    let post = |path: &str, body: &str| {
+        Request::new("POST", path)
+            .close()
+            .send(cluster.members[0].ports.client, body.as_bytes())
+            .expect("a response")
+    };
+    post("/v3/maintenance/alarm", r#"{"action":"ACTIVATE","alarm":"NOSPACE","memberID":1}"#);
+    post("/v3/kv/txn", r#"{"success":[{"request_txn":{"success":[{"request_put":{"key":"YQ=="}}]}}]}"#);
+    assert_eq!(cluster.ctl(0, &["get", "a", "--keys-only"]).trim(), "a");
+
+    cluster.wait_log(2, "Replace it before you switch another member");
+    assert_ne!(cluster.ctl_of(&[2], &["get", "a"]).code, Some(0));
+}
+
+#[test]
+#[ignore = "external: Go etcd"]
+fn data_of_go_etcd_gets_checksums_unasked() {
+    let mut cluster = Cluster::start(&[&go_etcd().etcd], &[]);
+    cluster.put_long(0, "key", 200, 300);
+    cluster.stop(0);
+    cluster.members[0].program = balsa();
+    cluster.restart(0);
+    cluster.wait_log(0, "finished automatic defragmentation");
+    eventually("all pages have checksums", || {
+        let metrics = http_get(cluster.members[0].ports.client, "/metrics").unwrap_or_default();
+        metrics.contains("\nbalsa_data_checksummed_ratio 1\n")
+    });
+}
+
+#[test]
+#[ignore = "slow: waits until an upload is overdue"]
+fn stopped_uploads_are_a_critical_finding() {
+    let store = tempfile::tempdir().expect("a directory");
+    let backup = store.path().join("backup");
+    fs::create_dir(&backup).expect("a directory");
+    let url = format!("--backup-url=file://{}", backup.display());
+    let cluster = Cluster::start_balsa(1, &[&url, "--backup-unencrypted", "--backup-interval=1s"]);
+    cluster.wait_log(0, "the backup has a base");
+    let diagnose = || String::from_utf8(cluster.ctl_of(&[0], &["diagnostic"]).out).expect("text");
+    assert!(!diagnose().contains("have stopped"));
+
+    fs::rename(&backup, store.path().join("moved")).expect("a move");
+    fs::write(&backup, "no directory").expect("a file");
+    cluster.ctl(0, &["put", "a", "not in the backup"]);
+    eventually("the finding", || {
+        diagnose().lines().any(|line| {
+            line.contains("uploads of the backup have stopped") && line.to_lowercase().contains("critical")
+        })
+    });
+}
