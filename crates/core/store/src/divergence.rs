@@ -67,7 +67,7 @@ fn is_reversed(key: &[u8], end: &[u8]) -> bool {
     !matches!(end, [] | [0]) && end <= key
 }
 
-fn has_reversed_range(r: &pb::TxnRequest) -> bool {
+pub(crate) fn has_reversed_range(r: &pb::TxnRequest) -> bool {
     let is_match = |op: &Op| match op {
         Op::RequestRange(r) => is_reversed(&r.key, &r.range_end),
         Op::RequestDeleteRange(r) => is_reversed(&r.key, &r.range_end),

@@ -88,6 +88,15 @@ impl<'a> PermissionCheck<'a> {
         self.txn_with(TxnChecks::All, r)
     }
 
+    /// Like [`Self::txn`], but also refuses what Go etcd 3.5 or 3.6 might refuse.
+    pub fn txn_for_older_members(&self, r: &pb::TxnRequest) -> Result<(), ApplyError> {
+        self.txn(r)?;
+        match self.auth.enabled && crate::divergence::has_reversed_range(r) {
+            true => self.auth.check_reversed_range(self.identity),
+            false => Ok(()),
+        }
+    }
+
     /// Returns whether an older release of Go etcd may write for a refused Txn.
     #[cold]
     pub(crate) fn is_contested(&self, r: &pb::TxnRequest) -> bool {

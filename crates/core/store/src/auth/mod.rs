@@ -88,6 +88,11 @@ impl AuthState {
         self.check(identity, |user| user.write.covers(range))
     }
 
+    /// Checks that all releases of Go etcd agree on whether a user may access a range that ends before it starts.
+    pub(crate) fn check_reversed_range(&self, identity: Identity<'_>) -> Result<(), ApplyError> {
+        self.check(identity, |user| !user.read.has_ties() && !user.write.has_ties())
+    }
+
     /// Checks that a user may read all keys of a set.
     pub(crate) fn check_read_keys(
         &self,

@@ -2,6 +2,7 @@
 
 mod tree;
 
+use std::collections::BTreeSet;
 use std::sync::OnceLock;
 
 use bytes::Bytes;
@@ -85,6 +86,12 @@ impl Intervals {
             (Some(Some(_)), b"\0") => false,
             (Some(Some(end)), until) => end >= until,
         }
+    }
+
+    /// Returns whether two intervals have the same start. Go etcd 3.5 and 3.6 then build another [`Tree`].
+    pub(super) fn has_ties(&self) -> bool {
+        let starts = BTreeSet::from_iter(self.granted.iter().map(|(start, _)| start));
+        starts.len() < self.granted.len()
     }
 
     /// Returns whether the union covers all keys of the set. Looks up only one key per interval, because the check

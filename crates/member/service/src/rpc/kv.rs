@@ -449,7 +449,7 @@ pub async fn run_txn(
     call.check_space_for_older_members(request).await?;
     let reads = |scope| store::txn::possible_reads(request, scope);
     call.check_reads_of_write(reads, auth_info, |permission| permission.txn(request)).await?;
-    call.check_for_older_members(auth_info, |permission| permission.txn(request)).await?;
+    call.check_for_older_members(auth_info, |permission| permission.txn_for_older_members(request)).await?;
     call.check_revisions_for_older_members(request).await?;
     let long_ranges = footprint::long_ranges(member.store().kv(), request);
     match call.write(span, auth_info, Field::Txn, request, long_ranges).await? {

@@ -86,7 +86,8 @@ fn mixed_cluster_keeps_one_state() {
 
     let mut sum = Counts::default();
     let Some(minutes) = number("BALSA_MINUTES") else {
-        (1..=4).for_each(|seed| sum += run(seed));
+        // The last seed sends class 3 through Balsa, for a user whom only Go etcd 3.5 and 3.6 refuse.
+        [1, 2, 3, 4, 1_799_157_322_025].into_iter().for_each(|seed| sum += run(seed));
         assert!(sum.accepted > 300 && sum.refused > 100 && sum.restarts > 0 && sum.snapshots > 0, "{sum:?}");
         return;
     };
