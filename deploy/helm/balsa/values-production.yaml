@@ -1,4 +1,5 @@
 # Three members on three nodes, with TLS, authentication and a backup. README.md shows how to create the Secrets.
+# Without the names under tls and auth, `helm install` generates those four Secrets.
 replicaCount: 3
 podAntiAffinity: hard
 

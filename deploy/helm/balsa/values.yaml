@@ -1,4 +1,9 @@
-# These defaults run on a single node, without TLS, users or a backup. See values-production.yaml and README.md.
+# These defaults run on a single node. Clients must log in, and peers use TLS. There is no TLS for clients, and no backup.
+# See values-production.yaml and README.md.
+
+# Does without the root password, the key for tokens and TLS between peers, unless other values ask for them. Whoever
+# reaches a pod may then read and change all keys. This is for clients that cannot log in, such as Milvus.
+insecure: false
 
 # The number of pods, at most 7. Prefer an odd number. 0 pauses the cluster, and keeps its members and volumes.
 replicaCount: 3
@@ -59,10 +64,13 @@ autoCompaction:
 # long as this is set. Removing it raises the cluster version to 3.7.
 emulatedVersion: ""
 
-# Switching TLS on later takes a short outage. README.md shows how.
 tls:
-  enabled: false
-  # Secrets with the keys tls.crt, tls.key and ca.crt. With cert-manager, the defaults are NAME-server-tls and NAME-peer-tls.
+  # TLS for clients, and also for the peers of an insecure release. It is off by default, but only an explicit false
+  # switches it off in a release that has it.
+  # enabled: true
+
+  # Secrets with the keys tls.crt, tls.key and ca.crt. By default, the chart or cert-manager generates NAME-server-tls and
+  # NAME-peer-tls.
   serverSecret: ""
   peerSecret: ""
   # Whether clients need a certificate (mutual TLS). Peers always do.
@@ -75,14 +83,16 @@ tls:
     issuerRef: {}
     # The issuer of the peer certificate. The default is issuerRef.
     peerIssuerRef: {}
-    # Further names and addresses in the server certificate, such as those of a load balancer.
+    # Further names and addresses in the server certificate, such as those of a load balancer. They also apply to a
+    # certificate that the chart generates.
     extraDnsNames: []
     extraIpAddresses: []
 
+# By default, the chart generates NAME-root and NAME-jwt.
 auth:
-  # A Secret with the key "password". It enables authentication, but only at the first start of the cluster.
+  # A Secret with the key "password". It enables authentication, but only at the first start of a new or restored cluster.
   rootPasswordSecret: ""
-  # A Secret with the key "key", from `openssl genrsa 2048`. Members sign tokens with it, which then outlive a restart.
+  # A Secret with the key "key", an RSA private key in PEM. Members sign tokens with it, which then outlive a restart.
   jwtSecret: ""
 
 backup:
@@ -101,7 +111,7 @@ updateStrategy:
   # With OnDelete, a pod gets new settings only when you delete it.
   type: RollingUpdate
 # A replaced pod has a new address. A rollout waits until the old one has expired from DNS caches.
-# Before Kubernetes 1.34, this also delays the readiness probe, so give `helm template` your --kube-version.
+# Before Kubernetes 1.34 and from 1.37 on, this delays the readiness probe, so give `helm template` your --kube-version.
 minReadySeconds: 30
 podDisruptionBudget:
   enabled: true

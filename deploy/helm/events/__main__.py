@@ -11,17 +11,28 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
-from . import adoption, clone, isolation, mishaps, restores, scenario, upgrades
+from . import (
+    adoption,
+    clone,
+    generated,
+    isolation,
+    mishaps,
+    restores,
+    scenario,
+    upgrades,
+)
 from .node import Node, check_programs
 from .stage import Stage
 from .support import Failure, require
 
 VARIANTS = ["plain", "secure"]
 INDEPENDENT = {
+    "trial": "keeps the generated Secrets through upgrades, rollbacks and an uninstallation, with rights in one namespace",
     "adoption": "adopts the volumes of Go etcd in Bitnami's layout, and goes back; needs --go",
     "snapshot": "moves a snapshot into a new release, and again after the loss of all volumes",
     "clone": "starts copies of the volumes in other namespaces",
-    "old-chart": "upgrades from the chart of the commit in .ci/released",
+    "old-defaults": "upgrades from the defaults of the old chart, and rolls back",
+    "old-production": "does the same with its production values",
     "other-backup": "restores a point in time from the backup of a running cluster",
     "tls-later": "switches TLS on in a running cluster",
     "salvage": "damages the database of a lone pod, and confirms the salvage",
@@ -32,7 +43,7 @@ INDEPENDENT = {
 
 def parse_arguments() -> argparse.Namespace:
     sequence = "".join(f"  {name}\n" for name in scenario.NAMES)
-    independent = "".join(f"  {name:14}{text}\n" for name, text in INDEPENDENT.items())
+    independent = "".join(f"  {name:16}{text}\n" for name, text in INDEPENDENT.items())
     parser = argparse.ArgumentParser(
         prog="deploy/helm/events/run",
         description="Tests the chart under a writer, on a private Kubernetes node without a route outside. Needs root.",
@@ -48,7 +59,7 @@ def parse_arguments() -> argparse.Namespace:
         choices=[*VARIANTS, *INDEPENDENT],
         help="run only these variants and independent events",
     )
-    selection.add_argument("--variant", choices=VARIANTS, help="run only this variant; 'secure' has TLS and users")
+    selection.add_argument("--variant", choices=VARIANTS, help="run only this variant; 'secure' has mutual TLS for clients")
     parser.add_argument("--begin", metavar="EVENT", choices=scenario.NAMES, help="prepare this event, and begin there")
     parser.add_argument("--end", metavar="EVENT", choices=scenario.NAMES, help="stop after this event")
     parser.add_argument("--jobs", metavar="N", type=int, default=5, help="how many run side by side (default: 5)")
@@ -56,6 +67,12 @@ def parse_arguments() -> argparse.Namespace:
         "--go", metavar="ETCD", type=Path, default=os.environ.get("ETCD_GO"), help="Go etcd 3.5 (default: ETCD_GO)"
     )
     parser.add_argument("--old", metavar="DIR", type=Path, help="binaries for the old chart (default: BIN-DIR)")
+    parser.add_argument(
+        "--old-commit",
+        metavar="COMMIT",
+        default=upgrades.released_commit(),
+        help="commit of the old chart (default: that in .ci/released)",
+    )
     parser.add_argument("--store", metavar="ETCD", type=Path, help="etcd of the control plane (default: BIN-DIR/etcd)")
     parser.add_argument(
         "--command",
@@ -79,17 +96,20 @@ def select(arguments: argparse.Namespace) -> dict[str, Callable[[Stage], None]]:
 
     if "adoption" in names:
         adoption.go_version(arguments.go)
-    if "old-chart" in names:
-        upgrades.check_inputs(arguments.old)
+    if "old-defaults" in names or "old-production" in names:
+        upgrades.check_inputs(arguments.old_commit, arguments.old)
 
     events = scenario.select(arguments.begin or scenario.NAMES[0], arguments.end or scenario.NAMES[-1])
+    from_old_chart = partial(upgrades.from_old_chart, commit=arguments.old_commit, old_bin_dir=arguments.old)
     actions: dict[str, Callable[[Stage], None]] = {
         "plain": partial(scenario.play, events=events, is_secure=False),
         "secure": partial(scenario.play, events=events, is_secure=True),
+        "trial": generated.trial,
         "adoption": partial(adoption.adopt_and_go_back, go_etcd=arguments.go),
         "snapshot": restores.from_snapshot,
         "clone": clone.clone,
-        "old-chart": partial(upgrades.from_old_chart, old_bin_dir=arguments.old),
+        "old-defaults": partial(from_old_chart, is_production=False),
+        "old-production": partial(from_old_chart, is_production=True),
         "other-backup": restores.from_other_backup,
         "tls-later": upgrades.switch_tls_on,
         "salvage": mishaps.salvage_lone_pod,

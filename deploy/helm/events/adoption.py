@@ -90,6 +90,7 @@ def adopt_and_go_back(stage: Stage, go_etcd: Path) -> None:
     with stage.step("adopt", release):
         shutil.copy(CHART.parent / "bitnami/adopt.yaml", release.directory)
         release.values["fullnameOverride"] = "app-etcd"
+        release.values["insecure"] = True
         release.values["auth"] = {"rootPasswordSecret": "balsa-root", "jwtSecret": "balsa-jwt"}
         lines = [f"{name}: {json.dumps(value)}" for name, value in release.values.items()]
         (release.directory / "balsa.yaml").write_text("\n".join(lines))

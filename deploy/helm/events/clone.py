@@ -10,11 +10,14 @@ from .stage import Stage
 from .support import eventually, require, run
 
 REASON = "its peer URLs differ from those in its data"
-# These are the commands of docs/kubernetes-data.md, for a copy without TLS that has a backup of its own.
-START_COPY = r"""
+# These are the commands of docs/kubernetes-data.md, for a copy that has a backup of its own.
+REMOVE_COPIED_OBJECTS = r"""
 kubectl delete secret -l owner=helm,name=balsa
 kubectl delete statefulset,service,configmap,serviceaccount,pdb,networkpolicy \
   -l app.kubernetes.io/name=balsa,app.kubernetes.io/instance=balsa
+kubectl delete secret --ignore-not-found balsa-jwt balsa-peer-tls balsa-server-tls balsa-server-ca
+"""
+START_COPY = """
 helm install balsa "$CHART" -f staging.yaml --wait --set 'clusterState=existing,extraArgs={--update-peer-urls}'
 kubectl exec balsa-0 -- etcdctl member list
 """
@@ -32,6 +35,8 @@ def copy_storage(original: Release, copy: Release) -> None:
 
     copy.prepare_backup((original.directory / "backup.key").read_text())
     copy.prepare_password(original.client.password)
+    for name in ("balsa-jwt", "balsa-peer-tls"):
+        copy.create("secrets", name, {"data": original.get(f"secrets/{name}")["data"]})
     copy.writer.acknowledged = original.writer.acknowledged.copy()
 
 
@@ -71,6 +76,8 @@ def clone(stage: Stage) -> None:
         verbatim.create_shared_claim("own-backup")
         verbatim.values["backup"]["existingClaim"] = "own-backup"
         (verbatim.directory / "staging.yaml").write_text(json.dumps(verbatim.values))
+        verbatim.shell(REMOVE_COPIED_OBJECTS)
+        verbatim.generate_secrets()
         verbatim.shell(START_COPY)
         checks.wait_serving(verbatim)
         eventually(lambda: checks.check_peer_urls(verbatim))

@@ -53,6 +53,7 @@ def correct_image(stage: Stage) -> None:
 
     with stage.step("correct", release):
         release.apply(image=IMAGE)
+        release.use_generated_password()
         checks.wait_serving(release)
 
     with stage.step("next-upgrade", release):
@@ -65,6 +66,7 @@ def start_late(stage: Stage) -> None:
     release = stage.release()
     with stage.step("install", release):
         release.apply(bootstrapUntil="2021-01-01")
+        release.use_generated_password()
         checks.wait_idle(release, "the value 'bootstrapUntil'")
         containers = [pod.container_id for pod in release.pods()]
 

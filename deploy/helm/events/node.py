@@ -121,6 +121,7 @@ class Node:
         self.spawn(
             "kube-apiserver",
             f"--advertise-address={NODE_ADDRESS}",
+            "--authorization-mode=RBAC",
             "--cert-dir=.",
             "--etcd-servers=http://127.0.0.1:2379",
             "--kubelet-preferred-address-types=InternalIP",

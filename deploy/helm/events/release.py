@@ -1,8 +1,10 @@
 """A Helm release of the chart, in a namespace with the restricted policy."""
 
+import base64
 import json
 import re
 import secrets
+import ssl
 import sys
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -11,7 +13,15 @@ from pathlib import Path
 from .certificates import Authority
 from .client import WRITE_TIMEOUT_SECONDS, Client, Writer
 from .node import IMAGE, Node
-from .support import WAIT_SECONDS_MAX, Failure, Json, eventually, require, run
+from .support import (
+    WAIT_SECONDS_MAX,
+    Failure,
+    Json,
+    eventually,
+    require,
+    run,
+    shell_function,
+)
 
 CHART = Path(__file__).resolve().parent.parent / "balsa"
 # Frequent uploads shorten the writer's pauses, and cheap logins save CPU time.
@@ -42,11 +52,12 @@ class Pod:
 
 class Release:
     def __init__(self, node: Node, namespace: str, name: str = "balsa") -> None:
-        """`name` is that of both the release and its StatefulSet. The namespace must exist."""
+        """`name` is that of both the release and its StatefulSet."""
         self.node = node
         self.namespace = namespace
         self.name = name
         self.chart = CHART
+        self.values_files: list[Path] = []
         self.api_path = f"/api/v1/namespaces/{namespace}"
         self.directory = node.directory / "releases" / namespace / name
         self.directory.mkdir(parents=True)
@@ -114,11 +125,27 @@ class Release:
         hosts = [f"{self.name}-{ordinal}.{self.name}-headless.{domain}" for ordinal in range(7)]
         peers = Authority(self.directory / "peers")
         clients = Authority(self.directory / "clients")
+        peer = f"{self.name}-peer-tls"
+        server = f"{self.name}-server-tls"
 
-        self.create("secrets", "peer", {"stringData": peers.issue("peer", "/CN=etcd-peer", hosts)})
-        self.create("secrets", "server", {"stringData": clients.issue("server", "/O=server", [service, *hosts])})
-        self.values["tls"] = {"enabled": True, "peerSecret": "peer", "serverSecret": "server", "clientCertAuth": True}
+        self.create("secrets", peer, {"stringData": peers.issue("peer", "/CN=etcd-peer", hosts)})
+        self.create("secrets", server, {"stringData": clients.issue("server", "/O=server", [service, *hosts])})
+        self.values["tls"] = {"enabled": True, "peerSecret": peer, "serverSecret": server, "clientCertAuth": True}
         self.client = replace(self.client, tls=clients.client_context(), tls_name=service)
+
+    def generate_secrets(self) -> None:
+        """Creates the missing Secrets with the function in the chart's README."""
+        self.shell(f"{shell_function('deploy/helm/balsa/README.md', 'secrets')}\nsecrets {self.name}")
+
+    def read_secret(self, suffix: str, key: str) -> str:
+        return base64.b64decode(self.get(f"secrets/{self.name}-{suffix}")["data"][key]).decode()
+
+    def use_generated_password(self) -> None:
+        self.client.password = self.read_secret("root", "password")
+
+    def trust_generated_ca(self) -> None:
+        self.client.tls = ssl.create_default_context(cadata=self.read_secret("server-tls", "ca.crt"))
+        self.client.tls_name = f"{self.name}.{self.namespace}.svc"
 
     @property
     def revision(self) -> int:
@@ -129,7 +156,8 @@ class Release:
         values = self.values | changes
         file = self.directory / "values.json"
         file.write_text(json.dumps(values))
-        run("helm", "upgrade", "--install", self.name, self.chart, "--namespace", self.namespace, "--values", file)
+        files = [f"--values={path}" for path in (*self.values_files, file)]
+        run("helm", "upgrade", "--install", self.name, self.chart, "--namespace", self.namespace, *files)
         self.values = values
         self.history.append(values)
 

@@ -1,6 +1,5 @@
 """Brings data into waiting pods, with the commands of docs/kubernetes-data.md."""
 
-import re
 import shlex
 import shutil
 import time
@@ -9,18 +8,10 @@ from datetime import UTC, datetime
 from . import backups, checks, contents
 from .release import Release
 from .stage import Stage
-from .support import REPOSITORY, Failure, require
+from .support import require, shell_function
 
-MANUAL = REPOSITORY / "docs/kubernetes-data.md"
+MANUAL = "docs/kubernetes-data.md"
 LATE_KEY = "after-the-restored-point"
-
-
-def shell_function(name: str) -> str:
-    """Returns the manual's definition of a shell function."""
-    function = re.search(rf"(?ms)^{name}\(\) [{{(].*?^[}})]$", MANUAL.read_text())
-    if not function:
-        raise Failure(f"{MANUAL} does not define {name}(); adapt this event to its commands")
-    return function[0]
 
 
 def save(release: Release) -> None:
@@ -28,13 +19,13 @@ def save(release: Release) -> None:
     variables = f"export PATH={shlex.quote(str(release.node.bin_dir))}:$PATH"
     if release.client.password:
         variables += f" ETCDCTL_USER=root ETCDCTL_PASSWORD={release.client.password}"
-    release.shell(f"{variables}\n{shell_function('save')}\nsave {release.name}-0 snapshot.db")
+    release.shell(f"{variables}\n{shell_function(MANUAL, 'save')}\nsave {release.name}-0 snapshot.db")
 
 
 def restore(release: Release, arguments: str) -> None:
     """Runs the manual's own shell function in the first pod, once all pods wait for data."""
     checks.wait_idle(release, "has no data")
-    release.shell(f"{shell_function('restore')}\nrestore {release.name}-0 {arguments}")
+    release.shell(f"{shell_function(MANUAL, 'restore')}\nrestore {release.name}-0 {arguments}")
 
 
 def check_restored(release: Release, seen_revision: int) -> None:
@@ -58,18 +49,22 @@ def from_snapshot(stage: Stage) -> None:
     target = stage.release()
 
     with stage.step("save", source):
-        contents.install(source, replicaCount=1)
+        source.apply(replicaCount=1, insecure=True)
+        checks.wait_serving(source)
+        contents.create(source)
         saved_keys = source.writer.acknowledged.copy()
         save(source)
         shutil.copy(source.directory / "snapshot.db", target.directory)
         seen_revision = write_late_key(source)
         source.writer.stopped.set()
 
+    # The source had no authentication, so the restored cluster gets the generated password.
     with stage.step("into-new-release", target):
         target.prepare_backup()
-        target.prepare_tls()
-        target.prepare_password(source.client.password)
-        target.apply(clusterState="existing")
+        target.generate_secrets()
+        target.use_generated_password()
+        target.trust_generated_ca()
+        target.apply(clusterState="existing", tls={"enabled": True})
         target.writer.acknowledged = saved_keys.copy()
         restore(target, "snapshot restore - < snapshot.db")
         check_restored(target, seen_revision)
@@ -92,6 +87,7 @@ def from_other_backup(stage: Stage) -> None:
     with stage.step("install", source):
         contents.install(source, replicaCount=1)
         backups.wait_current(source)
+        save(source)
         with source.writer.paused():
             drill.writer.acknowledged = source.writer.acknowledged.copy()
             # The times of a backup are approximate, so no write may be close to the chosen one.
@@ -104,6 +100,7 @@ def from_other_backup(stage: Stage) -> None:
     with stage.step("point-in-time", drill):
         drill.prepare_backup()
         drill.prepare_password(source.client.password)
+        drill.generate_secrets()
         drill.apply(
             fullnameOverride="drill",
             clusterState="existing",

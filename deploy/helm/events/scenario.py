@@ -16,6 +16,7 @@ REMOVAL_SECONDS = 45
 
 def install(release: Release, replicas: int) -> None:
     release.apply(replicaCount=replicas)
+    release.use_generated_password()
     checks.wait_serving(release)
 
 
@@ -157,7 +158,6 @@ def play(stage: Stage, events: list[Event], *, is_secure: bool) -> None:
     release.prepare_backup()
     if is_secure:
         release.prepare_tls()
-        release.prepare_password()
 
     for event in events:
         with stage.step(event.name, release):

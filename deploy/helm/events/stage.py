@@ -16,10 +16,10 @@ class Stage:
         self.name = name
         self.releases: list[Release] = []
 
-    def release(self, name: str = "balsa", *, namespace_suffix: str = "") -> Release:
+    def release(self, name: str = "balsa", *, namespace_suffix: str = "", creates_namespace: bool = True) -> Release:
         """Returns a release that is not installed yet, and creates its namespace if necessary."""
         namespace = self.name + namespace_suffix
-        if all(release.namespace != namespace for release in self.releases):
+        if creates_namespace and all(release.namespace != namespace for release in self.releases):
             self.node.create_namespace(namespace)
         self.releases.append(Release(self.node, namespace, name))
         return self.releases[-1]

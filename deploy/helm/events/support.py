@@ -2,6 +2,7 @@
 
 import http.client
 import json
+import re
 import ssl
 import subprocess
 import time
@@ -40,6 +41,14 @@ def run(*command: str | Path, cwd: Path | None = None) -> str:
     result = subprocess.run(command, cwd=cwd, input="", capture_output=True, text=True, check=False)
     require(result.returncode == 0, f"{command[0]} failed: {result.stderr.strip()}")
     return result.stdout
+
+
+def shell_function(page: str, name: str) -> str:
+    """Returns the definition of a shell function on a page of the manual. It takes the chart from $CHART."""
+    function = re.search(rf"(?ms)^{name}\(\) [{{(].*?^[}})]$", (REPOSITORY / page).read_text())
+    if not function:
+        raise Failure(f"{page} does not define {name}(); adapt this event to its commands")
+    return function[0].replace("./balsa-*.tgz", '"$CHART"')
 
 
 def eventually(check: Callable[[], T]) -> T:

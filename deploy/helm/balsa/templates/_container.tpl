@@ -2,7 +2,9 @@
 {{- $scheme := include "balsa.scheme" . }}
 {{- /* In a copy of these manifests in another namespace, the URL differs from the stored one, so the member waits. */}}
 {{- $domain := printf "%s-headless.$(POD_NAMESPACE).svc.%s" (include "balsa.fullname" .) .Values.clusterDomain }}
-{{- $url := printf "%s://$(POD_NAME).%s" $scheme $domain -}}
+{{- $url := printf "%s://$(POD_NAME).%s" $scheme $domain }}
+{{- $peerScheme := include "balsa.peerScheme" . }}
+{{- $secrets := include "balsa.secrets" . | fromJson -}}
 image: {{ include "balsa.image" . | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 command: [/usr/local/bin/etcd]
@@ -13,10 +15,10 @@ args:
   - --members-file=/etc/etcd/members/members
   - --rescue-file=/etc/etcd/members/rescue
   - --listen-client-urls={{ $scheme }}://0.0.0.0:2379
-  - --listen-peer-urls={{ $scheme }}://0.0.0.0:2380
+  - --listen-peer-urls={{ $peerScheme }}://0.0.0.0:2380
   - --listen-metrics-urls=http://0.0.0.0:2381
   - --advertise-client-urls={{ $url }}:2379
-  - --initial-advertise-peer-urls={{ $url }}:2380
+  - --initial-advertise-peer-urls={{ $peerScheme }}://$(POD_NAME).{{ $domain }}:2380
   - --initial-cluster-token={{ include "balsa.domain" . }}
   - --quota-backend-bytes={{ int64 .Values.quotaBackendBytes }}
   - --auto-compaction-mode={{ .Values.autoCompaction.mode }}
@@ -30,6 +32,8 @@ args:
   - --trusted-ca-file=/etc/etcd/server/ca.crt
   - --client-cert-auth
   {{- end }}
+  {{- end }}
+  {{- if hasKey $secrets "peer-tls" }}
   - --peer-cert-file=/etc/etcd/peer/tls.crt
   - --peer-key-file=/etc/etcd/peer/tls.key
   - --peer-trusted-ca-file=/etc/etcd/peer/ca.crt
@@ -38,10 +42,10 @@ args:
   - {{ print "--peer-cert-allowed-cn=" . | quote }}
   {{- end }}
   {{- end }}
-  {{- if .Values.auth.rootPasswordSecret }}
+  {{- if hasKey $secrets "root-password" }}
   - --root-password-file=/etc/etcd/root/password
   {{- end }}
-  {{- if .Values.auth.jwtSecret }}
+  {{- if hasKey $secrets "jwt-key" }}
   - --auth-token=jwt,priv-key=/etc/etcd/jwt/key,sign-method=RS256,ttl=10m
   {{- end }}
   {{- if .Values.backup.url }}
@@ -81,7 +85,7 @@ env:
   - {name: ETCDCTL_CERT, value: /etc/etcd/server/tls.crt}
   - {name: ETCDCTL_KEY, value: /etc/etcd/server/tls.key}
   {{- end }}
-  {{- with .Values.auth.rootPasswordSecret }}
+  {{- with include "balsa.secretName" (list . "root-password") }}
   - {name: ETCDCTL_USER, value: root}
   - name: ETCDCTL_PASSWORD
     valueFrom:
@@ -121,12 +125,14 @@ volumeMounts:
   - {name: tmp, mountPath: /tmp}
   {{- if .Values.tls.enabled }}
   - {name: server-tls, mountPath: /etc/etcd/server, readOnly: true}
+  {{- end }}
+  {{- if hasKey $secrets "peer-tls" }}
   - {name: peer-tls, mountPath: /etc/etcd/peer, readOnly: true}
   {{- end }}
-  {{- if .Values.auth.rootPasswordSecret }}
+  {{- if hasKey $secrets "root-password" }}
   - {name: root-password, mountPath: /etc/etcd/root, readOnly: true}
   {{- end }}
-  {{- if .Values.auth.jwtSecret }}
+  {{- if hasKey $secrets "jwt-key" }}
   - {name: jwt-key, mountPath: /etc/etcd/jwt, readOnly: true}
   {{- end }}
   {{- if .Values.backup.keySecret }}

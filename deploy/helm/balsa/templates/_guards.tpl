@@ -16,9 +16,6 @@
   {{- if and (not .enabled) (or .certManager.enabled .clientCertAuth) }}
     {{- fail "tls.certManager and tls.clientCertAuth need tls.enabled=true." }}
   {{- end }}
-  {{- if and .enabled (not .certManager.enabled) (not (and .serverSecret .peerSecret)) }}
-    {{- fail "TLS needs certificates. Set tls.serverSecret and tls.peerSecret, or enable tls.certManager." }}
-  {{- end }}
   {{- if and .certManager.enabled (not .certManager.issuerRef.name) }}
     {{- fail "cert-manager needs an issuer. Set tls.certManager.issuerRef.name." }}
   {{- end }}
@@ -29,7 +26,7 @@
     {{- fail "console.visitorsFrom needs networkPolicy.enabled=true." }}
   {{- end }}
   {{- if and .Values.console.behindTlsProxy .Values.networkPolicy.enabled (not .Values.console.visitorsFrom) }}
-    {{- fail "With console.behindTlsProxy, the console trusts whoever connects. Admit only the proxy with console.visitorsFrom." }}
+    {{- fail "With console.behindTlsProxy, the console takes passwords without TLS. Admit only the proxy with console.visitorsFrom." }}
   {{- end }}
 {{- end }}
 {{- if and (.Values.console).enabled (not .Values.tls.certManager.enabled) }}
@@ -52,6 +49,16 @@
 {{- end }}
 {{- end }}
 
+{{/* Refuses an upgrade that has lost the value tls.enabled, because passwords and data would then travel unencrypted. */}}
+{{- define "balsa.checkClientTls" -}}
+{{- if and (hasKey (include "balsa.liveSecretNames" . | fromJson) "server-tls") (not (kindIs "bool" .Values.tls.enabled)) }}
+  {{- fail (cat
+    "This upgrade would switch off TLS for clients. If you forgot your values, pass them again, or add --reset-then-reuse-values."
+    (printf "If you want the change, set %stls.enabled=false." (include "balsa.valuePrefix" .))
+  ) }}
+{{- end }}
+{{- end }}
+
 {{/* Refuses an upgrade after which the members would not find each other. */}}
 {{- define "balsa.checkPeerUrls" -}}
 {{- $old := include "balsa.liveMembers" . | splitList "\n" | first }}
@@ -60,7 +67,7 @@
 {{- if and $old (ne $old $new) (not $isIntended) }}
   {{- fail (join "\n" (list
     (printf "This upgrade changes the peer URLs (%s becomes %s), so the members would lose each other." $old $new)
-    "Keep tls.enabled and clusterDomain as they are. If this is a copy of another cluster, give it its own backup.url."
+    "Keep insecure, tls.enabled and clusterDomain as they are. If this is a copy of another cluster, give it its own backup.url."
     "To change the URLs with a short outage, add --update-peer-urls to extraArgs, upgrade, and restart all pods at once:"
     (print "  " (include "balsa.deletePodsCommand" .))
   )) }}

@@ -85,9 +85,18 @@ annotations:
 {{- end }}
 {{- end }}
 
-{{/* Before 1.34, Kubernetes ignores minReadySeconds under the policy Parallel, so the readiness probe waits instead. */}}
+{{/*
+From 1.37 on, a rollout deletes at once all outdated pods that have not been ready for minReadySeconds. Without the field
+rollingUpdate, it also recreates them from the old template, and deletes them again.
+*/}}
+{{- define "balsa.hasEagerRollouts" -}}
+{{ if semverCompare ">=1.37.0-0" .Capabilities.KubeVersion.Version }}true{{ end }}
+{{- end }}
+
+{{/* The readiness probe waits where minReadySeconds is unsafe, and before 1.34, which ignores it under the policy Parallel. */}}
 {{- define "balsa.readinessDelaySeconds" -}}
-{{ semverCompare "<1.34.0-0" .Capabilities.KubeVersion.Version | ternary (int .Values.minReadySeconds) 0 }}
+{{- $isIgnored := semverCompare "<1.34.0-0" .Capabilities.KubeVersion.Version }}
+{{- if or $isIgnored (include "balsa.hasEagerRollouts" .) }}{{ int .Values.minReadySeconds }}{{ else }}0{{ end }}
 {{- end }}
 
 {{/* What precedes each value in a printed command. Without it, a command would change the parent chart. */}}
@@ -101,19 +110,16 @@ kubectl -n {{ .Release.Namespace }} delete pod -l {{ $selector }}
 {{- end }}
 
 {{- define "balsa.scheme" -}}
-{{ .Values.tls.enabled | ternary "https" "http" }}
+{{ if .Values.tls.enabled }}https{{ else }}http{{ end }}
+{{- end }}
+
+{{- define "balsa.peerScheme" -}}
+{{ if include "balsa.secretName" (list . "peer-tls") }}https{{ else }}http{{ end }}
 {{- end }}
 
 {{/* The domain in which each pod has its name. */}}
 {{- define "balsa.domain" -}}
 {{ include "balsa.fullname" . }}-headless.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
-{{- end }}
-
-{{/* The name of a TLS Secret. Takes a list of the root context and "server" or "peer". */}}
-{{- define "balsa.tlsSecret" -}}
-{{- $root := first . }}
-{{- $port := last . }}
-{{- get $root.Values.tls (print $port "Secret") | default (printf "%s-%s-tls" (include "balsa.fullname" $root) $port) }}
 {{- end }}
 
 {{/* Not empty if there are pods, and none is ready. */}}
@@ -206,6 +212,6 @@ storageClass: {{ hasKey .spec "storageClassName" | ternary (.spec.storageClassNa
 {{- define "balsa.members" -}}
 {{- range until (include "balsa.memberCount" . | int) }}
   {{- $pod := printf "%s-%d" (include "balsa.fullname" $) . }}
-  {{- printf "%s=%s://%s.%s:2380\n" $pod (include "balsa.scheme" $) $pod (include "balsa.domain" $) }}
+  {{- printf "%s=%s://%s.%s:2380\n" $pod (include "balsa.peerScheme" $) $pod (include "balsa.domain" $) }}
 {{- end }}
 {{- end }}

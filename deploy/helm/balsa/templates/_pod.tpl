@@ -78,22 +78,22 @@ spec:
     - name: data
       emptyDir: {}
     {{- end }}
-    {{- if .Values.tls.enabled }}
-    {{- range list "server" "peer" }}
-    - name: {{ . }}-tls
+    {{- range $volume := list "server-tls" "peer-tls" }}
+    {{- with include "balsa.secretName" (list $ $volume) }}
+    - name: {{ $volume }}
       secret:
-        secretName: {{ include "balsa.tlsSecret" (list $ .) | quote }}
+        secretName: {{ quote . }}
         defaultMode: 0440
     {{- end }}
     {{- end }}
-    {{- with .Values.auth.rootPasswordSecret }}
+    {{- with include "balsa.secretName" (list . "root-password") }}
     - name: root-password
       secret:
         secretName: {{ quote . }}
         items: [{key: password, path: password}]
         defaultMode: 0440
     {{- end }}
-    {{- with .Values.auth.jwtSecret }}
+    {{- with include "balsa.secretName" (list . "jwt-key") }}
     - name: jwt-key
       secret:
         secretName: {{ quote . }}

@@ -94,7 +94,7 @@ spec:
         # The console does not get the key of the members.
         - name: ca
           secret:
-            secretName: {{ include "balsa.tlsSecret" (list $ "server") | quote }}
+            secretName: {{ include "balsa.secretName" (list $ "server-tls") | quote }}
             items: [{key: ca.crt, path: ca.crt}]
             defaultMode: 0440
         {{- end }}

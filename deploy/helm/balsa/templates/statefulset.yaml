@@ -1,5 +1,7 @@
 {{- include "balsa.checkValues" . }}
+{{- include "balsa.checkSecrets" . }}
 {{- include "balsa.checkImmutableFields" . }}
+{{- include "balsa.checkClientTls" . }}
 {{- include "balsa.checkPeerUrls" . }}
 {{- include "balsa.checkEmulation" . }}
 {{- include "balsa.checkQuorum" . }}
@@ -18,7 +20,11 @@ spec:
   podManagementPolicy: Parallel
   updateStrategy:
     type: {{ .Values.updateStrategy.type }}
-  minReadySeconds: {{ int .Values.minReadySeconds }}
+    {{- $isEager := include "balsa.hasEagerRollouts" . }}
+    {{- if and $isEager (eq .Values.updateStrategy.type "RollingUpdate") }}
+    rollingUpdate: {partition: 0}
+    {{- end }}
+  minReadySeconds: {{ if $isEager }}0{{ else }}{{ int .Values.minReadySeconds }}{{ end }}
   selector:
     matchLabels:
       {{- include "balsa.selectorLabels" . | nindent 6 }}
