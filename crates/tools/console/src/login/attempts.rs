@@ -1,7 +1,7 @@
 //! Slows down the guessing of passwords.
 //!
 //! [`Attempts`] count for a name from one address, so that a visitor locks out neither a user elsewhere nor other names. An
-//! address can be missing or forged, so the attempts for a name also take [`Turns`], wherever they come from.
+//! address is unknown behind a proxy, so the attempts for a name also take [`Turns`], wherever they come from.
 use std::collections::{HashMap, VecDeque};
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;

@@ -1,5 +1,5 @@
 //! Decides which requests a shared console serves. Its files are public, and each call needs the cookie of a session.
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ const LOGIN_BYTES_MAX: usize = 4 << 10;
 pub struct Sharing {
     /// The certificate of the console, if it provides TLS.
     pub tls: Option<tls::Acceptor>,
-    /// Whether all visitors come through a proxy that provides TLS, and names them in `X-Forwarded-For`.
+    /// Whether all visitors come through a proxy that provides TLS.
     pub is_behind_proxy: bool,
     /// A session ends when it has not been used for this long.
     pub idle_timeout: Duration,
@@ -71,7 +71,9 @@ impl Shared {
                 // The error of the parser could quote the password.
                 let credentials = serde_json::from_slice(&body)
                     .map_err(|_| Problem::bad_request("a login needs a name and a password"))?;
-                let secret = self.sessions.log_in(self.address(peer, head), credentials).await?;
+                // Behind a proxy, many visitors share an address, and no header tells them apart reliably.
+                let address = (!self.sharing.is_behind_proxy).then_some(peer);
+                let secret = self.sessions.log_in(address, credentials).await?;
                 self.replace_session(head, former, &secret)
             }
             ("logout", former) => self.replace_session(head, former, ""),
@@ -87,14 +89,6 @@ impl Shared {
 
     fn is_secure(&self) -> bool {
         self.sharing.tls.is_some() || self.sharing.is_behind_proxy
-    }
-
-    /// Returns the address of the visitor, if it is known.
-    fn address(&self, peer: IpAddr, head: &Parts) -> Option<IpAddr> {
-        match self.sharing.is_behind_proxy {
-            true => forwarded_address(text(head, HeaderName::from_static("x-forwarded-for"))?, peer),
-            false => Some(peer),
-        }
     }
 
     fn visitor(&self, head: &Parts) -> Option<Rc<Visitor>> {
@@ -124,15 +118,6 @@ impl Shared {
     }
 }
 
-/// The proxy appends the last address, some with a port. Those before it come from the visitor. All visitors would share
-/// the address of the `proxy` itself.
-fn forwarded_address(list: &str, proxy: IpAddr) -> Option<IpAddr> {
-    let last = list.rsplit(',').next()?.trim();
-    let with_port = last.parse::<SocketAddr>().map(|address| address.ip());
-    let address = with_port.or_else(|_| last.trim_matches(['[', ']']).parse()).ok()?.to_canonical();
-    (address != proxy.to_canonical()).then_some(address)
-}
-
 /// Returns the last value of a header.
 fn text(head: &Parts, name: HeaderName) -> Option<&str> {
     str::from_utf8(headers(head, name).last()?).ok()
@@ -146,25 +131,4 @@ fn is_same_origin(head: &Parts, is_secure: bool) -> bool {
     let own =
         format!("{}://{}", if is_secure { "https" } else { "http" }, text(head, HOST).unwrap_or_default());
     headers(head, ORIGIN).all(|origin| origin == own.as_bytes())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn last_forwarded_address_counts_unless_it_is_the_proxy() {
-        for (list, expected) in [
-            ("192.0.2.1, 192.0.2.2", Some("192.0.2.2")),
-            ("192.0.2.1:50123", Some("192.0.2.1")),
-            ("[2001:db8::1]:50123", Some("2001:db8::1")),
-            ("[2001:db8::1]", Some("2001:db8::1")),
-            ("2001:db8::1", Some("2001:db8::1")),
-            ("192.0.2.1, ::ffff:10.0.0.1", None),
-            ("unknown", None),
-        ] {
-            let address = forwarded_address(list, "10.0.0.1".parse().unwrap());
-            assert_eq!(address.map(|address| address.to_string()).as_deref(), expected, "{list}");
-        }
-    }
 }

@@ -218,26 +218,23 @@ test("sessions and watches end when the cluster no longer accepts their user", a
 });
 
 test("one visitor's failures and sessions do not lock out others", async (t) => {
-  const { url } = await serve(t, [...SHARED, "--behind-tls-proxy"]);
-  const attempt = (name, password, address) =>
-    ask(url, "login", { name, password }, { "x-forwarded-for": address });
-  for (let n = 0; n < 5; n++) assert.match(await attempt("ann", "guess", `192.0.2.${n}, 192.0.2.9`), /^401/);
-  assert.match(await attempt("ann", "pw", "192.0.2.9"), /^429 .*Wait a minute/);
-  assert.match(await attempt("ann", "pw", "192.0.2.10"), /^200/);
-  assert.match(await attempt("root", "pw", "192.0.2.9"), /^200/);
-
+  const { url } = await serve(t, SHARED);
   const [root, first] = [await logIn(url, "root"), await logIn(url, "ann")];
   for (let n = 0; n < 8; n++) await logIn(url, "ann");
   assert.match(await ask(url, "session", {}, first), /^401/);
   assert.match(await ask(url, "session", {}, root), /^200/);
+
+  const attempt = (name, password) => ask(url, "login", { name, password });
+  for (let n = 0; n < 5; n++) assert.match(await attempt("ann", "guess"), /^401/);
+  assert.match(await attempt("ann", "pw"), /^429 .*Wait a minute/);
+  assert.match(await attempt("root", "pw"), /^200/);
 });
 
-test("guesses without a known address lock nobody out", async (t) => {
+test("guesses through a proxy lock nobody out, whatever address it names", async (t) => {
   const { url } = await serve(t, [...SHARED, "--behind-tls-proxy"]);
-  for (const headers of [{}, {}, {}, { "x-forwarded-for": "127.0.0.1" }, {}, {}]) {
-    assert.match(await ask(url, "login", { name: "ann", password: "guess" }, headers), /^401/);
-  }
-  await logIn(url, "ann");
+  const attempt = (password) => ask(url, "login", { name: "ann", password }, { "x-forwarded-for": "203.0.113.7" });
+  for (let n = 0; n < 6; n++) assert.match(await attempt("guess"), /^401/);
+  assert.match(await attempt("pw"), /^200/);
 });
 
 test("unread answers hold back only their user, and end with their session", async (t) => {
