@@ -5,6 +5,7 @@ use tempfile::TempDir;
 
 use crate::harness::grpc::{Connection, ResponseStream};
 use crate::harness::server::{Server, eventually};
+use crate::harness::{etcdctl, run_until};
 
 /// A member with the user `root`, whose password it has just verified.
 struct Setup {
@@ -87,4 +88,38 @@ async fn guesser_that_leaves_early_learns_nothing_until_a_whole_hash_has_ended()
 
     setup.cost("right").await.expect("a login");
     assert!(setup.cpu_ticks() > before + setup.hash_ticks * 2 / 3);
+}
+
+/// Go etcd compares a grant only with the first permission that has its key.
+#[test]
+fn lowered_permission_ends_writes_but_no_watch() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let server = Server::start(&dir.path().join("data"), &[("bcrypt-cost", "4")]);
+    let ctl = |line: &str| server.ctl_ok(&Vec::from_iter(line.split(' ')));
+    let grant = |access: &str| {
+        ctl(&format!("role grant-permission team {access} app --prefix"));
+        let status: serde_json::Value = serde_json::from_str(&ctl("auth status -wjson")).expect("JSON");
+        status["authRevision"].as_u64().expect("a revision")
+    };
+    ctl("role add team");
+    ctl("role grant-permission team read app");
+    let revision = grant("readwrite");
+    assert_eq!(grant("readwrite"), revision + 1, "a repeated grant is one entry");
+
+    for line in ["user add root:r", "user add ann:a", "user grant-role ann team", "auth enable"] {
+        ctl(line);
+    }
+    let endpoint = format!("--endpoints={}", server.ports.endpoint());
+    std::thread::scope(|scope| {
+        let watch = [&endpoint, "--user=ann:a", "watch", "app", "--prefix", "--rev=1"];
+        let watcher = scope.spawn(move || run_until(etcdctl(), &watch, 3));
+        eventually("the watch", || server.metric("etcd_debugging_mvcc_watcher_total") == Some(1.0));
+        ctl("--user=root:r role grant-permission team read app --prefix");
+        ctl("--user=root:r put app/a 1");
+        assert_eq!(watcher.join().expect("no panic").out, b"PUT\napp/a\n1\n");
+    });
+    assert_eq!(
+        ctl("--user=root:r role get team"),
+        "Role team\nKV Read:\n\tapp\n\t[app, apq) (prefix app)\nKV Write:\n"
+    );
 }

@@ -205,6 +205,29 @@ impl AuthChange<'_> {
 }
 
 impl AuthState {
+    /// Returns `None` unless a grant has left its role a wider permission for the same range. As in Go, that happens if
+    /// another range has the same key, and only a revoke of the whole range removes it.
+    ///
+    /// Otherwise returns permissions for other ranges that together equal `granted`, and that the role does not have.
+    #[must_use]
+    pub fn plan_lowering(&self, role: &str, granted: &Permission) -> Option<Vec<Permission>> {
+        let permissions = &self.roles.get(role)?.key_permission;
+        let has_range =
+            |one: &Permission, other: &Permission| one.key == other.key && one.range_end == other.range_end;
+        let has_other_type =
+            permissions.iter().any(|own| has_range(own, granted) && own.perm_type != granted.perm_type);
+        if !has_other_type || granted.perm_type == i32::from(authpb::permission::Type::Readwrite) {
+            return None;
+        }
+
+        let next_key = Bytes::from([&granted.key[..], b"\0"].concat());
+        let first_key = Permission { range_end: next_key.clone(), ..granted.clone() };
+        let rest = Permission { key: next_key, ..granted.clone() };
+        let has_rest = !granted.range_end.is_empty() && super::perms::is_grantable(&rest);
+        let parts = [first_key].into_iter().chain(has_rest.then_some(rest));
+        Some(parts.filter(|part| !permissions.iter().any(|own| has_range(own, part))).collect())
+    }
+
     /// Returns the roles of a user. Users without the role root may only request their own roles.
     pub(crate) fn user_get(&self, identity: Identity<'_>, name: &str) -> Result<Vec<String>, ApplyError> {
         let admin = self.check_admin(identity);

@@ -4,6 +4,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use engine::Field;
 use engine::status::{self, OrStatus, Status};
 use logging as log;
+use proto::authpb::Permission;
 use proto::etcdserverpb as pb;
 use store::Response;
 
@@ -94,7 +95,45 @@ pub async fn role_grant_permission(
         call.require_admin().await?;
         return Err(error).or_status();
     }
-    propose_grant(call, request).await
+    let response = propose_grant(call.clone(), request.clone()).await?;
+    let auth = call.member.store().auth();
+    let Some(granted) = request.perm else { return Ok(response) };
+    let Some(stand_ins) = auth.plan_lowering(&request.name, &granted) else { return Ok(response) };
+
+    // A client that leaves must not stop the steps halfway.
+    let steps = tokio::spawn(replace_permissions(call, request.name, granted, stand_ins));
+    steps.await.map_err(|_| status::STOPPED)?.map(|()| response)
+}
+
+/// Replaces all permissions of a role for the range of `granted`. The `stand_ins` keep its access meanwhile.
+async fn replace_permissions(
+    call: Call,
+    role: String,
+    granted: Permission,
+    stand_ins: Vec<Permission>,
+) -> Result<(), Status> {
+    let grant = |permission: &Permission| {
+        let request =
+            pb::AuthRoleGrantPermissionRequest { name: role.clone(), perm: Some(permission.clone()) };
+        propose_grant(call.clone(), request)
+    };
+    let revoke = |permission: &Permission| {
+        let Permission { key, range_end, .. } = permission.clone();
+        role_revoke_permission(
+            call.clone(),
+            pb::AuthRoleRevokePermissionRequest { role: role.clone(), key, range_end },
+        )
+    };
+
+    for stand_in in &stand_ins {
+        grant(stand_in).await?;
+    }
+    revoke(&granted).await?;
+    grant(&granted).await?;
+    for stand_in in &stand_ins {
+        revoke(stand_in).await?;
+    }
+    Ok(())
 }
 
 /// Auth/RoleAdd.
