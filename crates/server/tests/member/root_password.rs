@@ -1,4 +1,4 @@
-//! A root password enables authentication on a new cluster, and changes no other.
+//! A root password enables authentication on a new or restored cluster, and changes no other.
 
 use std::fs;
 use std::path::Path;
@@ -97,29 +97,27 @@ fn start_restored(source: &Server, dir: &Path) -> Server {
     let snapshot = dir.join("snapshot.db").display().to_string();
     source.ctl_ok(&["snapshot", "save", &snapshot]);
     let data = format!("--data-dir={}", dir.join("data").display());
-    let restored = run(
-        &::cluster::reference::etcdutl(etcdctl()),
-        &["snapshot", "restore", &snapshot, &data, "--bump-revision=0"],
-        "",
-    );
+    let restored =
+        run(&::cluster::reference::etcdutl(etcdctl()), &["snapshot", "restore", &snapshot, &data], "");
     assert_eq!(restored.code, Some(0), "{}", restored.err);
     spawn(dir, &["--root-password=s3cret"], &[]).wait_healthy()
 }
 
-/// A restored cluster has not served yet. Without keys, its state equals that after a crash between two steps.
+/// A restored cluster has not served yet. With a user root, its state equals that after a crash between two steps.
 #[test]
-fn interrupted_setup_is_completed_but_restored_keys_stay_open() {
+fn restored_cluster_without_authentication_gets_the_password() {
     let dir = tempfile::tempdir().expect("a directory");
     let source = spawn(dir.path(), &[], &[]).wait_healthy();
+    source.ctl_ok(&["put", "k", "v"]);
+    source.ctl_ok(&["role", "add", "app"]);
+    let copy = tempfile::tempdir().expect("a directory");
+    assert_requires(&start_restored(&source, copy.path()), LOGIN);
+
     for step in [&["user", "add", "root:first"][..], &["user", "grant-role", "root", "root"]] {
         source.ctl_ok(step);
         let copy = tempfile::tempdir().expect("a directory");
-        assert_requires(&start_restored(&source, copy.path()), "--user=root:first");
+        assert_requires(&start_restored(&source, copy.path()), LOGIN);
     }
-
-    source.ctl_ok(&["put", "k", "v"]);
-    let copy = tempfile::tempdir().expect("a directory");
-    start_restored(&source, copy.path()).wait_log(STAYS_OFF);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Creates the user root and enables authentication on a new cluster (`--root-password-file`).
+//! Creates the user root and enables authentication on a new or restored cluster (`--root-password-file`).
 //!
 //! The leader derives each step from the replicated state, so the next leader continues after a crash. Members publish
 //! their client URLs only afterwards. A cluster with published URLs has therefore been open to clients, and is left alone.
@@ -41,10 +41,11 @@ pub(crate) fn is_pending(engine: &Engine) -> bool {
 
 /// Returns when authentication is enabled, or when the cluster turns out to have been used.
 pub(crate) async fn run(engine: &Engine) {
+    let mut has_set_password = false;
     while is_pending(engine) {
         if !engine.leadership().is_leader() {
             tokio::time::sleep(POLL_INTERVAL).await;
-        } else if let Err(status) = take_step(engine).await {
+        } else if let Err(status) = take_step(engine, &mut has_set_password).await {
             log::warning!(
                 "failed to enable authentication on the new cluster; retrying",
                 "error" = status.message.to_string()
@@ -63,7 +64,7 @@ pub(crate) fn log_state(engine: &Engine) {
         log::info!("authentication is enabled; to change the root password, run 'etcdctl user passwd root'");
     } else {
         log::warning!(
-            "authentication stays off, because the root password applies only to a new cluster; run \
+            "authentication stays off, because the root password applies only to a new or restored cluster; run \
              'etcdctl user add root' and 'etcdctl auth enable'"
         );
     }
@@ -72,23 +73,20 @@ pub(crate) fn log_state(engine: &Engine) {
 fn next_step(engine: &Engine) -> Option<Step> {
     let store = engine.store();
     let has_served = store.members().list.values().any(|member| !member.client_urls.is_empty());
-    // A restore replaces the members, but keeps the revisions.
-    let has_history = store.kv().current_revision() > 1;
-    if has_served || has_history { None } else { step_after(&store.auth()) }
+    if has_served { None } else { step_after(&store.auth()) }
 }
 
-/// Returns the next step, or `None` if all are done or someone else has changed users. The auth revision starts at 1,
-/// and counts each change of users or roles and each `auth disable`.
+/// Returns the next step, or `None` if all are done.
 fn step_after(auth: &AuthState) -> Option<Step> {
-    match (auth.revision, auth.users.get(ROOT)) {
-        (1, None) => Some(Step::AddUser),
-        (2, Some(_)) => Some(Step::GrantRole),
-        (3, Some(root)) if root.is_root() && !auth.enabled => Some(Step::Enable),
-        _ => None,
+    match auth.users.get(ROOT) {
+        _ if auth.enabled => None,
+        None => Some(Step::AddUser),
+        Some(root) if !root.is_root() => Some(Step::GrantRole),
+        Some(_) => Some(Step::Enable),
     }
 }
 
-async fn take_step(engine: &Engine) -> Result<(), Status> {
+async fn take_step(engine: &Engine, has_set_password: &mut bool) -> Result<(), Status> {
     // A forwarded proposal could arrive late, and undo an `auth disable`.
     let as_leader = Precondition::leader_in(engine.leadership().soft_state().term);
     engine.linearize().await?;
@@ -99,6 +97,18 @@ async fn take_step(engine: &Engine) -> Result<(), Status> {
             let hashed_password = hash_password(engine).await?;
             let request = pb::AuthUserAddRequest { name: ROOT.into(), hashed_password, ..Default::default() };
             engine.propose_as_leader(as_leader, &(), &anonymous, Field::UserAdd, &request).await?;
+            *has_set_password = true;
+        }
+        // Anybody could have set the password of a restored user root, because authentication was off.
+        Some(Step::Enable) if !*has_set_password => {
+            let hashed_password = hash_password(engine).await?;
+            let request = pb::AuthUserChangePasswordRequest {
+                name: ROOT.into(),
+                hashed_password,
+                ..Default::default()
+            };
+            engine.propose_as_leader(as_leader, &(), &anonymous, Field::UserChangePassword, &request).await?;
+            *has_set_password = true;
         }
         Some(Step::GrantRole) => {
             let request = pb::AuthUserGrantRoleRequest { user: ROOT.into(), role: ROOT.into() };
@@ -107,7 +117,9 @@ async fn take_step(engine: &Engine) -> Result<(), Status> {
         Some(Step::Enable) => {
             let request = pb::AuthEnableRequest {};
             engine.propose_as_leader(as_leader, &(), &anonymous, Field::AuthEnable, &request).await?;
-            log::info!("created the user root and enabled authentication on the new cluster");
+            log::info!(
+                "set the password of the user root, and enabled authentication before the cluster serves"
+            );
         }
         None => {}
     }
