@@ -7,9 +7,9 @@ use std::time::{Duration, SystemTime};
 use golang::{Scheme, Url};
 use grpc::connections::Limits;
 use grpc::listener::Listener;
-use grpc::security::{Security, log_revocation};
+use grpc::security::{Security, log_tls_event};
 use logging as log;
-use settings::Config;
+use settings::{Config, Side};
 use thiserror::Error;
 use tls::{Acceptor, Role};
 
@@ -61,7 +61,7 @@ impl Listeners {
     /// # Errors
     /// A certificate file cannot be used, or an address is taken.
     pub fn bind(config: &Config) -> Result<Listeners, StartError> {
-        tls::report_revocations(log_revocation);
+        tls::report_events(log_tls_event);
         log::info!(
             "configuring peer listeners",
             "listen-peer-urls" = log::Value::list(&config.listen_peer_urls)

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tls::{Acceptor, ClientCertificate, Rejected, RevocationEvent, Role};
+use tls::{Acceptor, ClientCertificate, Event, Rejected, Role};
 
 use super::listener::{Remote, Socket};
 use logging as log;
@@ -73,16 +73,31 @@ fn log_rejection(role: Role, remote: Remote, rejected: Rejected) {
     log::write(&line);
 }
 
-/// Logs what a change of a revocation list has caused.
-pub fn log_revocation(event: RevocationEvent<'_>) {
+/// Logs what a change of a revocation list or a CA file has caused.
+pub fn log_tls_event(event: Event<'_>) {
     match event {
-        RevocationEvent::Closed { path, remote, error } => log::warning!(
+        Event::Untrusted { path, remote, error } => log::warning!(
+            "closed connection because its CA is no longer trusted",
+            "remote-addr" = remote,
+            "trusted-ca-file" = path,
+            "error" = error.to_string()
+        ),
+        Event::SkippedCa { path } => log::warning!(
+            "skipped a damaged block of the CA file; remove it, or changes of this file apply only after a restart",
+            "trusted-ca-file" = path
+        ),
+        Event::UnreadableCas { path, error } => log::warning!(
+            "failed to reload the CA file, and its previous CAs stay trusted; before a restart, make it a file of whole PEM certificates in UTF-8",
+            "trusted-ca-file" = path,
+            "error" = error.to_string()
+        ),
+        Event::Revoked { path, remote, error } => log::warning!(
             "closed connection because its certificate is revoked",
             "remote-addr" = remote,
             "crl-file" = path,
             "error" = error.to_string()
         ),
-        RevocationEvent::Unreadable { path, error } => log::warning!(
+        Event::UnreadableList { path, error } => log::warning!(
             "failed to read revocation list; new connections are refused until the file is repaired",
             "crl-file" = path,
             "error" = error.to_string()

@@ -18,10 +18,11 @@ use tokio_rustls::StartHandshake;
 use tokio_rustls::server::TlsStream;
 
 use crate::allow::AllowList;
+use crate::ca_file::CaFile;
 use crate::certificate::{Names, hex, parse};
 use crate::client_hello::Hello;
 use crate::files::{Reloadable, reloadable};
-use crate::revocation::{Registration, RevocationList};
+use crate::recheck::{Recheck, Registration};
 use crate::server_name::{self, Restoring};
 use crate::stream::Revocable;
 use crate::text::{error_text, redact_pkcs11_pin, tls_text};
@@ -106,7 +107,7 @@ pub struct Acceptor {
     preferred_provider: Arc<CryptoProvider>,
     versions: &'static [&'static SupportedProtocolVersion],
     credentials: Arc<Reloadable<Arc<Credentials>>>,
-    revocations: Option<Arc<RevocationList>>,
+    recheck: Option<Arc<Recheck>>,
 }
 
 /// Key pair and trusted CAs of an acceptor, reloaded when their files change.
@@ -120,10 +121,9 @@ struct Credentials {
 }
 
 impl Credentials {
-    fn load(files: &Files, allowed: &AllowList, provider: &CryptoProvider) -> Result<Credentials, Error> {
+    fn load(files: &Files, cas: &CaFile) -> Result<Credentials, Error> {
         let key = pem::key_pair(&files.cert_file, &files.key_file)?;
-        let trust = || Trust::new(&files.trusted_ca_file, allowed, provider).map(Arc::new);
-        let trust = files.requires_client_certificate().then(trust).transpose()?;
+        let trust = files.requires_client_certificate().then(|| cas.read()).transpose()?;
         let tickets = Ticketer::new().map_err(|error| Error::new(tls_text(&error)))?;
         Ok(Credentials { key, trust, tickets })
     }
@@ -146,9 +146,10 @@ impl Acceptor {
     pub fn new(files: &Files, protocols: &Protocols, role: Role) -> Result<Acceptor, Error> {
         let provider = protocols.provider()?;
         let allowed = AllowList::new(&files.allowed_cn, &files.allowed_hostname)?;
+        let cas = CaFile::new(&files.trusted_ca_file, allowed, provider.clone());
         let load = {
-            let (files, provider) = (files.clone(), provider.clone());
-            move || Credentials::load(&files, &allowed, &provider).map(Arc::new)
+            let (files, cas) = (files.clone(), cas.clone());
+            move || Credentials::load(&files, &cas).map(Arc::new)
         };
         let acceptor = Acceptor {
             role,
@@ -157,7 +158,7 @@ impl Acceptor {
             provider,
             versions: protocols.versions()?,
             credentials: reloadable([&files.cert_file, &files.key_file, &files.trusted_ca_file], load),
-            revocations: RevocationList::watch(&files.crl_file, &files.trusted_ca_file)?,
+            recheck: Recheck::start(&files.crl_file, &cas, Usage::Client)?,
         };
         acceptor.credentials.get()?;
         let (cert, key) = (&files.client_cert_file, &files.client_key_file);
@@ -189,9 +190,9 @@ impl Acceptor {
         let mut rejected = Rejected::default();
         // The handshake future is large. Unboxed, it would occupy the caller's task for the life of the connection.
         let result = match Box::pin(self.handshake(socket, remote, &mut rejected)).await {
-            Ok(stream) => {
+            Ok((stream, trust)) => {
                 let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
-                let checked = self.check_certificate(chain, remote, &mut rejected).await;
+                let checked = self.check_certificate(chain, trust, remote, &mut rejected).await;
                 checked.map(|(certificate, registration)| (Revocable::new(stream, registration), certificate))
             }
             Err(error) => Err(error),
@@ -203,12 +204,13 @@ impl Acceptor {
         })
     }
 
+    /// Also returns the CAs that have accepted the certificate of the client.
     async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         mut socket: S,
         remote: Option<SocketAddr>,
         rejected: &mut Rejected,
-    ) -> Result<TlsStream<S>, String> {
+    ) -> Result<(TlsStream<S>, Option<Arc<Trust>>), String> {
         let start = Instant::now();
         let (hello_timeout, timeout) = self.role.timeouts();
         let hello = timeout_at(start + hello_timeout, read_client_hello(&mut socket)).await;
@@ -251,13 +253,14 @@ impl Acceptor {
             let checked = trust.check(leaf, chain, None, Usage::Client, UnixTime::now());
             checked.map_err(|refusal| refusal.text)?;
         }
-        Ok(stream)
+        Ok((stream, credentials.trust.clone()))
     }
 
     /// Runs the checks that the handshake omits: a peer's address against its SANs, and the chain against the CRL.
     async fn check_certificate(
         &self,
         chain: &[CertificateDer<'_>],
+        trust: Option<Arc<Trust>>,
         remote: Option<SocketAddr>,
         rejected: &mut Rejected,
     ) -> Result<(Option<ClientCertificate>, Option<Registration>), String> {
@@ -272,10 +275,11 @@ impl Acceptor {
             Box::pin(address::check(&names, remote.ip())).await?;
         }
         let mut registration = None;
-        if let Some(list) = &self.revocations {
+        if let Some(recheck) = &self.recheck {
             // Go's notation for an unnamed Unix socket is `@`.
             let remote = remote.map_or_else(|| "@".into(), |remote| remote.to_string());
-            registration = Some(list.admit(chain, remote).await.map_err(|error| error.to_string())?);
+            registration =
+                Some(recheck.admit(chain, trust, remote).await.map_err(|error| error.to_string())?);
         }
         let serial = hex(&parsed.tbs_certificate.serial.to_bytes_be());
         Ok((Some(ClientCertificate { common_name: names.common_name, serial }), registration))

@@ -12,11 +12,12 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::allow::AllowList;
+use crate::ca_file::CaFile;
 use crate::files::{Reloadable, reloadable};
-use crate::revocation::RevocationList;
+use crate::recheck::Recheck;
 use crate::stream::Revocable;
 use crate::text::{error_text, tls_text};
-use crate::trust::Trust;
+use crate::trust::{Trust, Usage};
 use crate::verify::{AnyServer, Verifier};
 use crate::{ClientFiles, Error, Protocols, pem};
 
@@ -30,7 +31,8 @@ pub struct Connector {
     versions: &'static [&'static SupportedProtocolVersion],
     alpn: Vec<Vec<u8>>,
     identity: Arc<Reloadable<Arc<Identity>>>,
-    revocations: Option<Arc<RevocationList>>,
+    cas: Arc<CaFile>,
+    recheck: Option<Arc<Recheck>>,
     is_anonymous: bool,
 }
 
@@ -42,11 +44,10 @@ struct Identity {
 }
 
 impl Identity {
-    fn load(files: &ClientFiles, allowed: &AllowList, provider: &CryptoProvider) -> Result<Identity, Error> {
+    fn load(files: &ClientFiles, cas: &CaFile) -> Result<Identity, Error> {
         let has_key = !files.cert_file.is_empty() || !files.key_file.is_empty();
         let key = has_key.then(|| pem::key_pair(&files.cert_file, &files.key_file)).transpose()?;
-        let trust = || Trust::new(&files.ca_file, allowed, provider).map(Arc::new);
-        let trust = (!files.skip_verify).then(trust).transpose()?;
+        let trust = (!files.skip_verify).then(|| cas.read()).transpose()?;
         Ok(Identity { key, trust })
     }
 }
@@ -65,9 +66,10 @@ impl Connector {
     pub fn new(files: &ClientFiles, protocols: &Protocols, alpn: &[&str]) -> Result<Connector, Error> {
         let provider = protocols.provider()?;
         let allowed = AllowList::new(&files.allowed_cn, &files.allowed_hostname)?;
+        let cas = CaFile::new(&files.ca_file, allowed, provider.clone());
         let identity = {
-            let (files, provider) = (files.clone(), provider.clone());
-            move || Identity::load(&files, &allowed, &provider).map(Arc::new)
+            let (files, cas) = (files.clone(), cas.clone());
+            move || Identity::load(&files, &cas).map(Arc::new)
         };
         let connector = Connector {
             files: files.clone(),
@@ -75,7 +77,8 @@ impl Connector {
             versions: protocols.versions()?,
             alpn: alpn.iter().map(|name| name.as_bytes().to_vec()).collect(),
             identity: reloadable([&files.cert_file, &files.key_file, &files.ca_file], identity),
-            revocations: None,
+            cas,
+            recheck: None,
             is_anonymous: false,
         };
         connector.identity.get()?;
@@ -83,12 +86,12 @@ impl Connector {
     }
 
     /// Refuses servers whose certificates are on the revocation list at `path`, and closes open connections to them.
-    /// An empty path means no list.
+    /// An empty path means no list. Also closes the connections to servers whose CA is removed.
     ///
     /// # Errors
-    /// The thread that watches the list cannot be started.
+    /// The thread that watches the files cannot be started.
     pub fn with_crl_file(self, path: &str) -> Result<Connector, Error> {
-        Ok(Connector { revocations: RevocationList::watch(path, &self.files.ca_file)?, ..self })
+        Ok(Connector { recheck: Recheck::start(path, &self.cas, Usage::Server)?, ..self })
     }
 
     /// With `is_anonymous`, refuses to connect while the own certificate has a common name, which a member would take as
@@ -131,9 +134,9 @@ impl Connector {
             None => Error::new(error_text(&error)),
         })?;
         let mut registration = None;
-        if let Some(list) = &self.revocations {
+        if let Some(recheck) = &self.recheck {
             let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
-            registration = Some(list.admit(chain, host.to_owned()).await?);
+            registration = Some(recheck.admit(chain, identity.trust.clone(), host.to_owned()).await?);
         }
         Ok(Revocable::new(stream, registration))
     }

@@ -36,6 +36,11 @@ impl Files {
         self.cert_file.is_empty() && self.key_file.is_empty()
     }
 
+    /// Returns whether only certificates with certain names are accepted.
+    pub fn has_allow_list(&self) -> bool {
+        self.allowed_cn.iter().chain(&self.allowed_hostname).any(|name| !name.is_empty())
+    }
+
     /// Returns whether listeners require client certificates.
     pub fn requires_client_certificate(&self) -> bool {
         self.client_cert_auth || !self.trusted_ca_file.is_empty()

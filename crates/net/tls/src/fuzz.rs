@@ -4,15 +4,16 @@ use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::{CertificateDer, UnixTime};
 
 use crate::allow::AllowList;
+use crate::ca_file::CaFile;
 use crate::client_hello::message_offsets;
 use crate::revocation::RevokedSerials;
 use crate::server_name;
-use crate::trust::{Trust, Usage};
+use crate::trust::Usage;
 
 /// Verifies a chain of DER certificates, leaf first, both as a client's and as that of the server `host`.
 pub fn check_chain(ca_file: &str, chain: &[&[u8]], host: &str) {
     let chain: Vec<_> = chain.iter().map(|der| CertificateDer::from(*der)).collect();
-    let trust = AllowList::new(&[], &[]).and_then(|all| Trust::new(ca_file, &all, &default_provider()));
+    let trust = CaFile::new(ca_file, AllowList::default(), default_provider().into()).read();
     if let (Ok(trust), [leaf, rest @ ..]) = (trust, chain.as_slice()) {
         let _ = trust.check(leaf, rest, None, Usage::Client, UnixTime::now());
         let _ = trust.check(leaf, rest, Some(host), Usage::Server, UnixTime::now());

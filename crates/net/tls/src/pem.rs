@@ -24,6 +24,8 @@ const PRIVATE_KEY: &str = "PRIVATE KEY";
 const BEGIN: &[u8] = b"-----BEGIN ";
 const END: &[u8] = b"-----END ";
 const DASHES: &[u8] = b"-----";
+/// Files that were joined can have several of these.
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 /// Like Go's decoder, this one ignores the unused bits of the last digit.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &base64::alphabet::STANDARD,
@@ -58,14 +60,33 @@ pub(crate) fn key_pair(cert_file: &str, key_file: &str) -> Result<Arc<CertifiedK
     Ok(Arc::new(CertifiedKey::new(chain, key)))
 }
 
-/// Reads CA certificates. The file may be empty. Skips damaged blocks unless all are damaged.
-pub(crate) fn authorities(path: &str) -> Result<Vec<Certificate>, Error> {
-    let file = files::read(path)?;
-    let valid = valid_blocks(&file);
-    if valid.is_empty() && blocks(&file).next().is_some() {
+/// Decodes the CA certificates in the file at `path`, which may be empty. Skips damaged blocks unless all are damaged.
+pub(crate) fn authorities(file: &[u8], path: &str) -> Result<Vec<Certificate>, Error> {
+    let valid = valid_blocks(file);
+    if valid.is_empty() && blocks(file).next().is_some() {
         return Err(Error::new(format!("x509: every PEM block in {path} is damaged; replace the CA file")));
     }
     valid.iter().map(|block| Certificate::decode(block.contents())).collect()
+}
+
+/// Like [`authorities`], but refuses a file with a damaged block, or without any.
+pub(crate) fn intact_authorities(file: &[u8]) -> Result<Vec<Certificate>, Error> {
+    let blocks =
+        intact_blocks(file).ok_or_else(|| Error::new("the file has a damaged PEM block, or none"))?;
+    blocks.iter().map(|block| Certificate::decode(block.contents())).collect()
+}
+
+/// Returns the PEM blocks of a file, unless one is damaged or there are none.
+pub(crate) fn intact_blocks(file: &[u8]) -> Option<Vec<pem::Pem>> {
+    let blocks: Vec<_> = blocks(file).collect::<Option<_>>()?;
+    // A block whose BEGIN line is damaged or indented is not recognized.
+    let is_boundary = |line: &&[u8]| without_byte_order_mark(line).trim_ascii_start().starts_with(DASHES);
+    let boundaries = file.split(|byte| *byte == b'\n').filter(is_boundary).count();
+    (!blocks.is_empty() && boundaries == 2 * blocks.len()).then_some(blocks)
+}
+
+fn without_byte_order_mark(line: &[u8]) -> &[u8] {
+    line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line)
 }
 
 /// Reads the certificates of a file and skips its other blocks.
@@ -74,12 +95,13 @@ pub(crate) fn certificates(path: &str) -> Result<Vec<CertificateDer<'static>>, E
 }
 
 /// Returns the PEM blocks of a file, with `None` for each damaged or truncated one. Skips text between blocks.
-pub(crate) fn blocks(file: &[u8]) -> impl Iterator<Item = Option<pem::Pem>> {
+fn blocks(file: &[u8]) -> impl Iterator<Item = Option<pem::Pem>> {
     // If the file was truncated, its last line may be an incomplete BEGIN line.
-    let begins_block = |line: &[u8]| line.starts_with(BEGIN) || BEGIN.starts_with(line);
+    let begins_block = |line: &[u8]| line.starts_with(BEGIN) || !line.is_empty() && BEGIN.starts_with(line);
     let mut end = 0;
     let lines = file.split_inclusive(|byte| *byte == b'\n').map(move |line| {
         end += line.len();
+        let line = without_byte_order_mark(line);
         (end - line.len(), line)
     });
     let mut starts = lines.filter(move |(_, line)| begins_block(line)).map(|(start, _)| start).peekable();

@@ -1,4 +1,4 @@
-//! A connection that fails when the certificate of the other side is revoked.
+//! A connection that fails when the certificate of the other side is revoked, or its CA is removed.
 
 use std::io::{self, IoSlice};
 use std::ops::Deref;
@@ -7,14 +7,14 @@ use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::revocation::Registration;
+use crate::recheck::Registration;
 
 /// A TLS connection. Once the certificate of the other side is revoked, all reads and writes fail, and the task that
 /// polled the connection last is woken.
 #[derive(Debug)]
 pub struct Revocable<T> {
     inner: T,
-    /// `None` if there is no revocation list, or no certificate.
+    /// `None` if there is no certificate, or no file to check it against.
     registration: Option<Registration>,
 }
 

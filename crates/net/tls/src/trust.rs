@@ -8,7 +8,7 @@ use crate::allow::AllowList;
 use crate::certificate::Names;
 pub(crate) use crate::chain::Usage;
 use crate::chain::{self, Certificate, Invalid, Pool};
-use crate::{Error, pem};
+use crate::{Error, files, pem};
 
 /// Trusted certificates and allow list for verifying the other side of a connection.
 #[derive(Debug)]
@@ -22,9 +22,14 @@ pub(crate) struct Trust {
 }
 
 impl Trust {
-    /// Reads the CA file. If the path is empty, the CAs of the operating system are trusted.
-    pub(crate) fn new(ca_file: &str, allowed: &AllowList, provider: &CryptoProvider) -> Result<Trust, Error> {
-        let trusted = Pool::new(authorities(ca_file)?);
+    /// `cas` are the certificates in `ca_file`, or those of the operating system if that is empty.
+    pub(crate) fn new(
+        cas: Vec<Certificate>,
+        ca_file: &str,
+        allowed: &AllowList,
+        provider: &CryptoProvider,
+    ) -> Result<Trust, Error> {
+        let trusted = Pool::new(cas);
         let authorities = trusted.certificates();
         if !authorities.is_empty() && authorities.iter().all(|ca| ca.key.is_too_short()) {
             return Err(Error::new(format!(
@@ -37,6 +42,11 @@ impl Trust {
         let subjects = named.iter().map(|ca| ca.subject.clone().into()).collect();
         let algorithms = provider.signature_verification_algorithms;
         Ok(Trust { trusted, subjects, allowed: allowed.clone(), algorithms })
+    }
+
+    /// Returns the trusted certificates.
+    pub(crate) fn certificates(&self) -> Vec<CertificateDer<'_>> {
+        self.trusted.certificates().iter().map(|ca| ca.der[..].into()).collect()
     }
 
     /// Verifies a chain for `usage`. If `host` is set, the leaf must be valid for it.
@@ -67,12 +77,27 @@ impl Trust {
         }
         Ok(leaf.names)
     }
+
+    /// Verifies the chain of a connection that other CAs have accepted at the time `opened`. An expiry ends no connection,
+    /// and a renewed CA may not have been valid then.
+    pub(crate) fn check_again(
+        &self,
+        chain: &[CertificateDer<'_>],
+        usage: Usage,
+        opened: UnixTime,
+    ) -> Result<(), Error> {
+        let [leaf, intermediates @ ..] = chain else { return Ok(()) };
+        match self.check(leaf, intermediates, None, usage, opened) {
+            Err(refusal) if refusal.reason != CertificateError::Expired => Err(Error::new(refusal.text)),
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
 }
 
 /// Returns the certificates in a CA file, or those of the operating system if the path is empty.
 pub(crate) fn authorities(ca_file: &str) -> Result<Vec<Certificate>, Error> {
     if !ca_file.is_empty() {
-        return pem::authorities(ca_file);
+        return pem::authorities(&files::read(ca_file)?, ca_file);
     }
     let system = rustls_native_certs::load_native_certs().certs;
     Ok(system.iter().filter_map(|der| Certificate::decode(der).ok()).collect())
@@ -116,7 +141,7 @@ mod tests {
     fn trusted_certificate_of_version_1_is_refused_after_it_has_expired() {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/version1.pem");
         let provider = rustls::crypto::aws_lc_rs::default_provider();
-        let trust = Trust::new(path, &AllowList::default(), &provider).unwrap();
+        let trust = Trust::new(authorities(path).unwrap(), path, &AllowList::default(), &provider).unwrap();
         let leaf = &pem::certificates(path).unwrap()[0];
         let check = |time| {
             let checked = trust.check(leaf, &[], None, Usage::Client, time);

@@ -74,7 +74,7 @@ pub async fn serve(flags: &Flags, on_ready: impl FnOnce()) -> Result<(), String>
             .map_err(|error| error.to_string()),
         None => Ok(Security::Plain),
     };
-    tls::report_revocations(grpc::security::log_revocation);
+    tls::report_events(grpc::security::log_tls_event);
     let endpoints = discovery::endpoints(&discovery::targets(flags).await?);
     let proxy = Arc::new(Proxy::new(flags, identity, endpoints.clone())?);
 

@@ -50,7 +50,7 @@ pub(crate) enum Invalid {
 /// The parts of a certificate that verification needs.
 #[derive(Debug)]
 pub(crate) struct Certificate {
-    der: Vec<u8>,
+    pub(crate) der: Vec<u8>,
     /// Distinguished name, in DER.
     pub(crate) subject: Vec<u8>,
     issuer: Vec<u8>,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tls::{Acceptor, Connector, Files, Protocols, Role};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::harness::*;
 
@@ -213,6 +214,59 @@ async fn changed_ca_file_is_used_by_server_and_client() {
     std::fs::write(&files.trusted_ca_file, other.authority().pem()).unwrap();
     let session = open(&acceptor, &client, "localhost").await;
     assert!(session.client_error().contains("unknown authority"), "{}", session.client_error());
+}
+
+#[tokio::test]
+async fn badly_saved_ca_file_locks_nobody_out() {
+    let (pki, other) = (TestPki::new(), TestPki::new());
+    let (old, new) = (pki.authority().pem(), other.authority().pem());
+    let acceptor = acceptor(&Files { trusted_ca_file: pki.write("cas.pem", &old), ..pki.server() });
+    let [alice, bob] =
+        [&pki, &other].map(|issuer| connector(&pki.client(Some(issuer.issue("user", |_| {})))));
+    let admitted = async || {
+        [
+            open(&acceptor, &alice, "localhost").await.server.is_ok(),
+            open(&acceptor, &bob, "localhost").await.server.is_ok(),
+        ]
+    };
+
+    let utf16 = Vec::from_iter(format!("\u{feff}{old}{new}").encode_utf16().flat_map(u16::to_le_bytes));
+    let texts = [format!("{new}{}", &old[..200]), format!("{new} {old}"), format!("{}{old}", new.trim_end())];
+    for saved in texts.map(String::into_bytes).into_iter().chain([utf16, Vec::new()]) {
+        pki.write("cas.pem", &saved);
+        assert_eq!(admitted().await, [true, false], "{}", saved.escape_ascii());
+    }
+    std::fs::remove_file(pki.path("cas.pem")).unwrap();
+    assert_eq!(admitted().await, [true, false]);
+
+    pki.write("cas.pem", format!("\u{feff}{old}\u{feff}{new}"));
+    assert_eq!(admitted().await, [true, true]);
+    pki.write("cas.pem", old.replace("-----BEGIN", "#-----BEGIN").replace("-----END", "#-----END") + &new);
+    assert_eq!(admitted().await, [false, true]);
+}
+
+#[tokio::test]
+#[ignore = "slow: waits until the file has settled"]
+async fn removed_ca_ends_its_connections_but_an_expiry_does_not() {
+    let (pki, retired) = (TestPki::new(), TestPki::new());
+    let both = pki.authority().pem() + &retired.authority().pem();
+    let acceptor = acceptor(&Files { trusted_ca_file: pki.write("cas.pem", both), ..pki.server() });
+    let connect = async |issuer: &TestPki| {
+        let soon = std::time::SystemTime::now() + Duration::from_secs(3);
+        let client =
+            connector(&pki.client(Some(issuer.issue("user", |params| params.not_after = soon.into()))));
+        let (server_io, client_io) = tokio::io::duplex(16 * 1024);
+        let (server, client) =
+            tokio::join!(acceptor.accept(server_io, None), client.connect(client_io, "localhost"));
+        (server.unwrap().0, client.unwrap())
+    };
+    let (mut staying, mut ending) = (connect(&pki).await, connect(&retired).await);
+
+    pki.write("cas.pem", pki.authority().pem());
+    let read = tokio::time::timeout(Duration::from_secs(30), ending.0.read_u8()).await.unwrap();
+    assert!(tls::error_text(&read.unwrap_err()).contains("unknown authority"));
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    staying.0.write_all(b"x").await.unwrap();
 }
 
 #[test]

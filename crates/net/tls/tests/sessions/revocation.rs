@@ -166,6 +166,8 @@ async fn revoked_intermediate_is_refused_even_if_it_is_trusted_and_not_sent() {
         let pair =
             Pair { cert: pki.write("leaf.pem", chain), key: pki.write("leaf.key", key.serialize_pem()) };
         let acceptor = acceptor(&Files { trusted_ca_file, crl_file: crl_file.clone(), ..pki.server() });
+        // The CAs that stay trusted stay revoked too.
+        pki.write("bundle.pem", "saved badly");
         let session = open(&acceptor, &connector(&pki.client(Some(pair))), "localhost").await;
         let expected = is_revoked.then(|| "transport: certificate serial 09 revoked".to_owned());
         assert_eq!(session.server.err().map(|rejected| rejected.error), expected);
