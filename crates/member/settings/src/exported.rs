@@ -134,7 +134,8 @@ pub struct Config {
     pub tls_max_version: String,
     /// Validity of self-signed certificates in years.
     pub self_signed_cert_validity_years: u64,
-    /// Origins permitted by CORS. Empty or `*` means all.
+    /// Origins permitted by CORS, or `*` for all. Empty means all with authentication, and otherwise only loopback and
+    /// the URLs of this member.
     pub cors: Vec<String>,
     /// Host names accepted in HTTP requests without TLS. Empty or `*` means all.
     pub host_whitelist: Vec<String>,
@@ -505,7 +506,7 @@ impl Default for Config {
             tls_min_version: "TLS1.2".into(),
             tls_max_version: String::new(),
             self_signed_cert_validity_years: 1,
-            cors: vec!["*".into()],
+            cors: Vec::new(),
             host_whitelist: vec!["*".into()],
             auth_token: "simple".into(),
             auth_token_ttl_s: 300,

@@ -199,7 +199,7 @@ pub(super) static FLAGS: &[Flag] = &[
     flag("cipher-suites", Security, List(|d| &mut d.config.cipher_suites), Supported,
         "Permitted TLS 1.2 cipher suites, with their Go names."),
     flag("cors", Security, Origins(|d| &mut d.config.cors), Supported,
-        "Origins permitted by CORS; * for all."),
+        "Origins of the web pages that may use this member; * for all. By default, only loopback and the member's own URLs may, unless authentication is on."),
     flag("host-whitelist", Security, Set(|d| &mut d.config.host_whitelist), Supported,
         "Host names accepted in HTTP requests without TLS; * for all."),
     flag("tls-min-version", Security, Text(|d| &mut d.config.tls_min_version), Supported,

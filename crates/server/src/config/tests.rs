@@ -521,6 +521,8 @@ fn flag_list_has_all_flags_of_etcd() {
         }
         let table = match row[2].split(" (").next().unwrap() {
             "\"\"" | "empty" => "",
+            // Go admits the pages of all origins.
+            _ if flag.name == "cors" => "",
             "0" if row[1] == "duration" => "0s",
             text => text,
         };

@@ -19,6 +19,38 @@ async fn status_of_get(endpoint: &Endpoint, path: &str, headers: &[(&str, &str)]
     endpoint.send("GET", path, headers, b"").await.head().await.status
 }
 
+async fn status_of_page(endpoint: &Endpoint, origin: &str) -> u16 {
+    endpoint.send("POST", "/v3/kv/range", &[("Origin", origin)], RANGE.as_bytes()).await.head().await.status
+}
+
+#[tokio::test]
+async fn foreign_page_is_refused_while_authentication_is_off() {
+    let flags = ["--cors=https://app.test:443", "--advertise-client-urls=http://etcd.test:2379"];
+    for gateway in gateways(&[Plain], &flags).filter(|gateway| !gateway.is_go) {
+        let endpoint = &gateway.endpoint;
+        for origin in ["https://app.test", "http://etcd.test:2379", "http://localhost:3000", "http://[::1]"] {
+            assert_eq!(status_of_page(endpoint, origin).await, 200, "{origin}");
+        }
+        for origin in ["http://app.test", "http://etcd.test", "http://localhost.other.test", "null", ""] {
+            assert_eq!(status_of_page(endpoint, origin).await, 403, "{origin}");
+        }
+        let peer = Endpoint::plain(gateway.member.ports.peer);
+        assert_eq!(status_of_get(&peer, "/members", &[("Origin", "http://other.test")]).await, 403);
+
+        gateway.enable_auth().await;
+        assert_eq!(status_of_get(endpoint, "/version", &[("Origin", "http://other.test")]).await, 200);
+    }
+}
+
+#[tokio::test]
+async fn only_an_explicit_star_admits_all_pages() {
+    for (flags, status) in [(&[][..], 403), (&["--cors=*"], 200)] {
+        for gateway in gateways(&[Plain], flags).filter(|gateway| !gateway.is_go) {
+            assert_eq!(status_of_page(&gateway.endpoint, "http://other.test").await, status);
+        }
+    }
+}
+
 #[tokio::test]
 async fn disabled_gateway_leaves_the_other_paths() {
     for gateway in gateways(&[Plain], &["--enable-grpc-gateway=false"]) {

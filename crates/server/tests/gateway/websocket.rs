@@ -115,10 +115,9 @@ async fn socket_and_chunked_request_outlast_their_token() {
     assert_eq!(gateway.result(&mut chunked).await, created);
 }
 
-/// A page of any web site can open a WebSocket, whatever `--cors` says.
 #[tokio::test]
 async fn other_routes_cannot_be_read_through_a_websocket() {
-    for gateway in gateways(&[Plain], &["--cors=http://app.test:8080"]) {
+    for gateway in gateways(&[Plain], &["--cors=*"]) {
         gateway.call("/v3/election/campaign", json!({"name": "YQ=="})).await;
         for path in ["/v3/kv/range", "/v3/maintenance/snapshot", "/v3/election/observe"] {
             let socket = open(&gateway, path, &[("origin", "http://other.test")]).await;

@@ -143,8 +143,9 @@ fn check_effects(source: Source) {
 
     let allowed = http_response(&server, &[("Host", "127.0.0.1"), ("Origin", "http://allowed.example:80")]);
     assert!(allowed.contains("access-control-allow-origin: http://allowed.example:80"), "{allowed}");
+    assert!(http_response(&server, &[("Host", "allowed.example:80")]).starts_with("http/1.1 200"));
     let other = http_response(&server, &[("Host", "allowed.example:80"), ("Origin", "http://other.example")]);
-    assert!(other.starts_with("http/1.1 200") && !other.contains("access-control-allow-origin"), "{other}");
+    assert!(other.starts_with("http/1.1 403") && !other.contains("access-control-allow-origin"), "{other}");
     assert!(http_response(&server, &[("Host", "evil.example")]).starts_with("http/1.1 421"));
 
     const SETTINGS: u8 = 4;

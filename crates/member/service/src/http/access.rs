@@ -1,16 +1,27 @@
-//! What a page of another web site may do with the browser of a visitor: the allowed hosts, CORS, and client
-//! certificates. The rules are those of Go etcd, except that a common name does not block a login by password.
+//! What a page of another web site may do with the browser of a visitor: its origin, the allowed hosts, CORS, and client
+//! certificates. Unlike Go etcd, a member without authentication refuses foreign origins, and a common name does not
+//! block a login by password.
 
+use std::net::{IpAddr, SocketAddr};
+
+use golang::Url;
 use grpc::listener::Client;
 use grpc::response_body::Body;
-use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
+use http::{HeaderMap, HeaderValue, Response, StatusCode, Uri, header};
+use settings::Config;
 
 use super::{gateway, text_response};
 use crate::member::Member;
 
+const FOREIGN_ORIGIN: &str = "this request comes from a web page of another origin, and authentication is off. Add that \
+                              origin with its port to --cors, or enable authentication. --cors=* admits all pages, as Go etcd does";
+
 /// Returns the response to a request that is not served at all.
 pub fn refusal(member: &Member, headers: &HeaderMap, path: &str, client: &Client) -> Option<Response<Body>> {
     let config = member.config();
+    if is_foreign(config, headers, &client.local) && !member.store().is_auth_enabled() {
+        return Some(foreign_origin(headers));
+    }
     if !client.is_encrypted {
         // This prevents DNS rebinding. With TLS, the certificate of the server does.
         let (allowed, host) = (&config.host_whitelist, host_of(headers));
@@ -28,6 +39,62 @@ pub fn refusal(member: &Member, headers: &HeaderMap, path: &str, client: &Client
     })
 }
 
+/// Returns the response to a request of a web page to the peer port, which no login protects. Members send no origin.
+pub fn peer_refusal(headers: &HeaderMap) -> Option<Response<Body>> {
+    let text = "the peer port serves no web pages; use a client URL\n";
+    headers.contains_key(header::ORIGIN).then(|| text_response(StatusCode::FORBIDDEN, text))
+}
+
+/// Browsers send `Origin` with each POST and each WebSocket. `local` is the address that the request has reached.
+fn is_foreign(config: &Config, headers: &HeaderMap, local: &str) -> bool {
+    let Some(origin) = headers.get(header::ORIGIN) else { return false };
+    if config.cors.iter().any(|listed| listed == "*") {
+        return false;
+    }
+    // Local files and sandboxed frames have the origin `null`, which parses as a host.
+    let Ok(origin) = Uri::try_from(origin.as_bytes()) else { return true };
+    let mut own_urls =
+        [&config.advertise_client_urls, &config.listen_client_urls, &config.listen_client_http_urls]
+            .into_iter()
+            .flatten();
+    let is_known = is_loopback(origin.host().unwrap_or_default())
+        || is_listed(config, &origin)
+        || own_urls.any(|url| is_same_address(url, &origin));
+    !is_known && !is_websocket_library(headers, &origin, local)
+}
+
+fn is_loopback(host: &str) -> bool {
+    let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
+    host == "localhost"
+        || host.ends_with(".localhost")
+        || address.is_ok_and(|ip| ip.to_canonical().is_loopback())
+}
+
+fn is_listed(config: &Config, origin: &Uri) -> bool {
+    let mut listed = config.cors.iter().filter_map(|url| Url::parse(url).ok());
+    listed.any(|url| url.scheme.is_secure() == is_secure(origin) && is_same_address(&url, origin))
+}
+
+fn is_secure(origin: &Uri) -> bool {
+    matches!(origin.scheme_str(), Some("https" | "wss"))
+}
+
+/// An origin leaves out the default port, which the URLs of the settings must have.
+fn is_same_address(url: &Url, origin: &Uri) -> bool {
+    let port = origin.port_u16().unwrap_or(if is_secure(origin) { 443 } else { 80 });
+    url.host.eq_ignore_ascii_case(&format!("{}:{port}", origin.host().unwrap_or_default()))
+}
+
+/// Some libraries send their own target as the origin. So does a page after DNS rebinding, but it comes from a browser,
+/// and is the only reason to reach a loopback address under a foreign name.
+fn is_websocket_library(headers: &HeaderMap, origin: &Uri, local: &str) -> bool {
+    let is_browser =
+        headers.get(header::USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Mozilla/"));
+    let is_local = local.parse().is_ok_and(|local: SocketAddr| local.ip().to_canonical().is_loopback());
+    let is_own_target = origin.host().is_some_and(|host| host.eq_ignore_ascii_case(host_of(headers)));
+    gateway::is_websocket(headers) && is_own_target && !is_browser && !is_local
+}
+
 /// Returns the host of a request without its port.
 fn host_of(headers: &HeaderMap) -> &str {
     let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or("");
@@ -35,6 +102,13 @@ fn host_of(headers: &HeaderMap) -> &str {
         Some((name, port)) if port.bytes().all(|b| b.is_ascii_digit()) => name,
         _ => host,
     }
+}
+
+/// Browsers do not show the text to the page, so it is logged too.
+fn foreign_origin(headers: &HeaderMap) -> Response<Body> {
+    let origin = headers.get(header::ORIGIN).and_then(|origin| origin.to_str().ok()).unwrap_or_default();
+    logging::warning!("rejecting HTTP request", "origin" = origin, "error" = FOREIGN_ORIGIN);
+    text_response(StatusCode::FORBIDDEN, format!("{FOREIGN_ORIGIN}\n"))
 }
 
 fn misdirected(host: &str) -> Response<Body> {
@@ -54,7 +128,10 @@ pub fn allowed_origin(member: &Member, headers: &HeaderMap) -> Option<HeaderValu
     if allowed.is_empty() || allowed.iter().any(|origin| origin == "*") {
         return Some(HeaderValue::from_static("*"));
     }
-    headers.get(header::ORIGIN).filter(|origin| allowed.iter().any(|listed| *origin == listed)).cloned()
+    let is_allowed = |origin: &&HeaderValue| {
+        Uri::try_from(origin.as_bytes()).is_ok_and(|origin| is_listed(member.config(), &origin))
+    };
+    headers.get(header::ORIGIN).filter(is_allowed).cloned()
 }
 
 /// Adds the headers that let a page of `origin` read the response.
@@ -64,4 +141,28 @@ pub fn add_cors_headers(headers: &mut HeaderMap, origin: HeaderValue) {
     let names = HeaderValue::from_static("accept, content-type, authorization");
     headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, names);
     headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn websocket_may_name_its_target_as_its_origin_unless_it_is_rebound() {
+        let is_refused = |local: &str, origin: &str, agent: &str| {
+            let headers = [
+                (header::CONNECTION, "Upgrade"),
+                (header::UPGRADE, "websocket"),
+                (header::HOST, "etcd.test:2379"),
+                (header::ORIGIN, origin),
+                (header::USER_AGENT, agent),
+            ];
+            let headers = HeaderMap::from_iter(headers.map(|(name, value)| (name, value.parse().unwrap())));
+            is_foreign(&Config::default(), &headers, local)
+        };
+        assert!(!is_refused("10.0.0.1:2379", "http://etcd.test:2379", "Python/3.11"));
+        assert!(is_refused("10.0.0.1:2379", "http://other.test", "Python/3.11"));
+        assert!(is_refused("10.0.0.1:2379", "http://etcd.test:2379", "Mozilla/5.0"));
+        assert!(is_refused("127.0.0.1:2379", "http://etcd.test:2379", "Python/3.11"));
+    }
 }

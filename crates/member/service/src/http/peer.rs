@@ -40,6 +40,9 @@ async fn handle(
     request: Request<Incoming>,
     connection: &Arc<Http1Connection>,
 ) -> Response<Body> {
+    if let Some(refusal) = super::access::peer_refusal(request.headers()) {
+        return refusal;
+    }
     match request.uri().path() {
         "/version" => version(member, connection.request(request).method()),
         "/members" => members(member, connection.request(request).method()),

@@ -46,6 +46,8 @@ const HEAD_DELAY_MAX: Duration = Duration::from_secs(1);
 /// Time for which an endless stream goes on after its client has closed the sending side, for the first messages.
 const HALF_CLOSED_STREAM_TIME: Duration = Duration::from_millis(250);
 
+pub use websocket::is_requested as is_websocket;
+
 /// Returns whether a request is a login or has a token. The call itself checks them.
 pub fn has_credentials(headers: &HeaderMap, path: &str) -> bool {
     Method::of_route(path) == Some(Method::Authenticate)

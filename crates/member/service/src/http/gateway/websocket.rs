@@ -1,6 +1,6 @@
 //! Watches and keep-alives over a WebSocket: one JSON object for each message, in both directions.
 //!
-//! A page of any web site can open a WebSocket, regardless of `--cors`, and its browser sends the cookie `token` along.
+//! With authentication, a page of any web site can open a WebSocket, and its browser sends the cookie `token` along.
 //! Go etcd 3.7 answers only these two methods there. No other method may be served, or such a page could read more.
 
 use std::sync::Arc;
