@@ -5,6 +5,8 @@
 
 #[doc(hidden)]
 pub mod bus_error;
+#[doc(hidden)]
+pub mod check_config;
 pub mod config;
 mod hints;
 pub mod lifecycle_log;

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use server::{bus_error, config, lifecycle_log, log, run, signals};
+use server::{bus_error, check_config, config, lifecycle_log, log, run, signals};
 
 #[cfg(target_os = "linux")]
 #[global_allocator]
@@ -18,6 +18,9 @@ fn main() -> ExitCode {
         Ok(config) => config,
         Err(exit) => return exit.end(),
     };
+    if config.check_config {
+        return check_config::run(config);
+    }
     if let Err(error) = log::start(&config.log) {
         return config::Exit::invalid_config(error).end();
     }

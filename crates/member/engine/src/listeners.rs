@@ -78,14 +78,11 @@ impl Listeners {
         );
         warn_of_plain_clients(config);
         let bind = |urls: &[Url], role| {
-            let secured = urls.iter().any(|url| url.scheme.is_secure());
-            let acceptor = secured.then(|| acceptor(config, role)).transpose()?;
-            bind_all(urls, config.socket_reuse_port, acceptor.as_ref(), role)
+            bind_all(urls, config.socket_reuse_port, acceptor(config, urls, role)?.as_ref(), role)
         };
-        let role = if config.listen_client_http_urls.is_empty() { Role::Client } else { Role::GrpcOnly };
         Ok(Listeners {
             peers,
-            clients: bind(&config.listen_client_urls, role)?,
+            clients: bind(&config.listen_client_urls, client_role(config))?,
             http: bind(&config.listen_client_http_urls, Role::Client)?,
             metrics: bind(&config.listen_metrics_urls, Role::Metrics)?,
         })
@@ -94,11 +91,39 @@ impl Listeners {
     /// Like [`Listeners::bind`], for `--listen-metrics-urls` alone.
     pub(crate) fn bind_metrics(config: &Config) -> Result<Listeners, StartError> {
         let urls = &config.listen_metrics_urls;
-        let is_secured = urls.iter().any(|url| url.scheme.is_secure());
-        let acceptor = is_secured.then(|| acceptor(config, Role::Metrics)).transpose()?;
+        let acceptor = acceptor(config, urls, Role::Metrics)?;
         let metrics = bind_all(urls, config.socket_reuse_port, acceptor.as_ref(), Role::Metrics)?;
         Ok(Listeners { clients: Vec::new(), http: Vec::new(), peers: Vec::new(), metrics })
     }
+}
+
+/// Reads the TLS files as [`Listeners::bind`] does, and the revocation lists too.
+///
+/// # Errors
+/// A file cannot be used.
+pub fn check(config: &Config) -> Result<(), StartError> {
+    tls::report_events(log_tls_event);
+    // A start generates the certificates that are missing.
+    if !config.peer_auto_tls || !config.peer_tls.is_empty() {
+        peer_acceptor(config)?;
+    }
+    if !config.client_auto_tls || !config.client_tls.is_empty() {
+        warn_of_plain_clients(config);
+        acceptor(config, &config.listen_client_urls, client_role(config))?;
+        acceptor(config, &config.listen_client_http_urls, Role::Client)?;
+        acceptor(config, &config.listen_metrics_urls, Role::Metrics)?;
+    }
+    for side in Side::BOTH.into_iter().filter(|side| config.listens_with_tls(*side)) {
+        let path = &config.tls_files(side).crl_file;
+        tls::check_revocation_list(path).map_err(|error| {
+            format!("{error}; correct the revocation list {path}, or the {side} port admits nobody")
+        })?;
+    }
+    Ok(())
+}
+
+fn client_role(config: &Config) -> Role {
+    if config.listen_client_http_urls.is_empty() { Role::Client } else { Role::GrpcOnly }
 }
 
 /// Returns the limits for the connections of clients, and for those of peers.
@@ -126,7 +151,11 @@ pub fn limits(config: &Config, connections: ConnectionLimits) -> (Limits, Limits
     (clients, peers)
 }
 
-fn acceptor(config: &Config, role: Role) -> Result<Arc<Acceptor>, ClientTlsError> {
+/// Returns `None` if none of `urls` has TLS.
+fn acceptor(config: &Config, urls: &[Url], role: Role) -> Result<Option<Arc<Acceptor>>, ClientTlsError> {
+    if !urls.iter().any(|url| url.scheme.is_secure()) {
+        return Ok(None);
+    }
     let acceptor = Acceptor::new(&config.client_tls, &config.tls_protocols(), role);
     let acceptor = acceptor.inspect_err(|error| {
         let error = error.to_string();
@@ -137,10 +166,14 @@ fn acceptor(config: &Config, role: Role) -> Result<Arc<Acceptor>, ClientTlsError
         }
         log::error!("setting up serving from embedded etcd failed.", "error" = error);
     })?;
-    Ok(Arc::new(acceptor))
+    Ok(Some(Arc::new(acceptor)))
 }
 
 pub fn bind_peers(config: &Config) -> Result<Vec<BoundListener>, StartError> {
+    bind_all(&config.listen_peer_urls, config.socket_reuse_port, peer_acceptor(config)?.as_ref(), Role::Peer)
+}
+
+fn peer_acceptor(config: &Config) -> Result<Option<Arc<Acceptor>>, StartError> {
     let files = &config.peer_tls;
     if !files.is_empty() {
         log::info!(
@@ -173,7 +206,7 @@ pub fn bind_peers(config: &Config) -> Result<Vec<BoundListener>, StartError> {
     let acceptor = https_url.map(|_| Acceptor::new(files, &config.tls_protocols(), Role::Peer));
     let acceptor = acceptor.transpose()?.map(Arc::new);
     warn_of_clients_as_peers(config);
-    bind_all(&config.listen_peer_urls, config.socket_reuse_port, acceptor.as_ref(), Role::Peer)
+    Ok(acceptor)
 }
 
 /// Warns if the client port requires certificates, and their holders can also use the peer port.

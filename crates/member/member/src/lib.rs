@@ -20,6 +20,7 @@ pub use replica::{BUS_ERROR_MARKER, without_advice};
 pub use running::RunningMember;
 pub use settings as config;
 pub use start::Error as BootstrapError;
+pub use wiring::check;
 // For the fuzz targets and the tests of the program.
 #[doc(hidden)]
 pub use {

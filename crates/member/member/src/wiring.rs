@@ -2,12 +2,24 @@
 
 use std::sync::Arc;
 
-use engine::end::End;
+use engine::end::{End, StartError};
 use engine::{Hooks, Host, Life, lifecycle_log, listeners, resources};
 use service::{AuditLog, Member, Tokens, Tracer};
 use settings::Settings;
 use start::Error;
 use upkeep::{Stops, Upkeep};
+
+/// Reads the files that a start would read, except the data. Binds no port, and writes nothing.
+///
+/// # Errors
+/// The member would not start, or would serve nobody.
+pub async fn check(config: &Settings) -> Result<(), StartError> {
+    Tokens::new(config)?;
+    AuditLog::check(&config.audit, service::PATHS)?;
+    Upkeep::open(config).map_err(Error::from).map_err(Error::into_boxed)?;
+    listeners::check(config)?;
+    start::check(config).await.map_err(Error::into_boxed)
+}
 
 /// Opens listeners and files, and starts the threads. Must be called inside a runtime.
 pub async fn start(

@@ -4,7 +4,7 @@
 
 use golang::{Url, quote};
 
-use super::{EVENT_LOOPS_MAX, Settings, auth_token};
+use super::{EVENT_LOOPS_MAX, Settings, Side, auth_token};
 
 const ELECTION_MS_MAX: u64 = 50_000;
 
@@ -170,7 +170,8 @@ fn check_features(c: &Settings, problems: &mut Vec<Problem>) {
 }
 
 fn check_tls(c: &Settings, problems: &mut Vec<Problem>) {
-    problems.extend(c.auto_tls_conflicts().map(|text| flags(&text).also_embedded(text)));
+    let open_ports = c.auto_tls_conflicts().chain(Side::BOTH.into_iter().filter_map(|side| c.lacks_ca(side)));
+    problems.extend(open_ports.map(|text| flags(&text).also_embedded(text)));
     let known = |v: &str| matches!(v, "" | "TLS1.2" | "TLS1.3");
     let bad = [&c.tls_min_version, &c.tls_max_version].into_iter().find(|v| !known(v));
     if let Some(version) = bad {

@@ -7,6 +7,7 @@ mod effective;
 mod exported;
 pub mod features;
 mod settings;
+mod sides;
 mod version;
 
 pub use backup::Backup;
@@ -16,4 +17,5 @@ pub use exported::{
 };
 pub use features::FeatureGates;
 pub use settings::Settings;
+pub use sides::Side;
 pub use version::{BALSA_VERSION, ETCD_VERSION, GIT_SHA, GO_VERSION, go_arch};

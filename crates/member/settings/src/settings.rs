@@ -23,6 +23,8 @@ pub struct Settings {
     pub avoid_leadership: bool,
     /// Whether clients and the leadership move away from a member whose disk, links or process fail.
     pub avoid_sick_members: bool,
+    /// Whether the program only checks these settings.
+    pub check_config: bool,
     /// Whether the first start on the data of Go etcd may drop keys of the v2 API.
     pub drop_v2_keys: bool,
     /// The patch number of the emulated version, or 0 if none is named.
@@ -52,6 +54,7 @@ impl From<Config> for Settings {
             auto_compaction_minimum: String::new(),
             avoid_leadership: false,
             avoid_sick_members: true,
+            check_config: false,
             drop_v2_keys: false,
             emulated_patch: 0,
             members_file: String::new(),

@@ -18,6 +18,16 @@ pub fn uses_registry(config: &Config) -> bool {
     !config.discovery.endpoints.is_empty()
 }
 
+/// Fails if `--auto-bootstrap` is combined with a discovery service.
+pub fn refuse_auto_bootstrap(config: &Settings) -> Result<(), Error> {
+    if config.auto_bootstrap && uses_registry(config) {
+        return Err(Error::other(
+            "--auto-bootstrap needs a list of members, and cannot use a discovery service; remove one of the two",
+        ));
+    }
+    Ok(())
+}
+
 /// Returns the configuration for a first start. With DNS, it lists all members. With a discovery service, it lists only
 /// this member, whose id is derived from the discovery token; [`complete`] adds the others.
 ///

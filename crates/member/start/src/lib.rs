@@ -8,6 +8,7 @@
 #![allow(missing_docs, rustdoc::private_intra_doc_links, reason = "internal crate")]
 
 mod blockers;
+mod check;
 mod discovery;
 mod dns;
 mod emulation;
@@ -45,6 +46,7 @@ use settings::{ClusterState, Config, Settings};
 use store::Version;
 use store::quota::Quota;
 
+pub use self::check::check;
 use self::env::Env;
 pub use self::error::Error;
 pub use self::open::open;
@@ -118,11 +120,7 @@ impl Opener {
         listeners: &[BoundListener],
         standby: &Standby,
     ) -> Result<RestoredMember, Error> {
-        if discovery::uses_registry(config) {
-            return Err(Error::other(
-                "--auto-bootstrap needs a list of members, and cannot use a discovery service; remove one of the two",
-            ));
-        }
+        discovery::refuse_auto_bootstrap(config)?;
         // Files that this member may not read must not pass for an empty directory.
         if config.db_path().try_exists().is_err()
             || self.disk.list(&config.wal_path()).is_err_and(|error| error.kind() != io::ErrorKind::NotFound)

@@ -309,6 +309,13 @@ impl Registry {
     }
 }
 
+/// Reads the TLS files for the discovery service.
+pub(crate) fn check_files(registry: &Discovery) -> Result<(), tls::Error> {
+    let connector =
+        options(registry).tls.map(|files| tls::Connector::new(&files, &tls::Protocols::default(), &[]));
+    connector.transpose().map(drop)
+}
+
 fn options(registry: &Discovery) -> Options {
     let or_never = |time: Duration| if time.is_zero() { NEVER } else { time };
     let user = match registry.user.split_once(':') {

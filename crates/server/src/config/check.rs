@@ -32,13 +32,7 @@ const RAFT_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 pub(super) fn validate(parsed: &mut Parsed, from_file: bool) -> Result<Settings, Vec<Problem>> {
     let mut problems = Vec::new();
     derive_settings(parsed, from_file);
-    if parsed
-        .draft
-        .config
-        .wal_path()
-        .read_dir()
-        .is_ok_and(|files| files.flatten().any(|file| file.path().extension() == Some("wal".as_ref())))
-    {
+    if has_log(&parsed.draft.config) {
         drop_dead_values(parsed);
     } else if !from_file && parsed.draft.removed.v2_deprecation.contains(V2_NOT_YET) {
         problems.push(Problem::Usage(format!(
@@ -71,6 +65,12 @@ pub(super) fn validate(parsed: &mut Parsed, from_file: bool) -> Result<Settings,
     problems.extend(others);
     warn(parsed);
     if problems.is_empty() { Ok(std::mem::take(&mut parsed.draft.config)) } else { Err(problems) }
+}
+
+/// Returns whether the member has started before.
+pub(super) fn has_log(config: &Settings) -> bool {
+    let files = config.wal_path().read_dir();
+    files.is_ok_and(|files| files.flatten().any(|file| file.path().extension() == Some("wal".as_ref())))
 }
 
 fn flags(text: impl Into<String>) -> Problem {

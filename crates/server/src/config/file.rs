@@ -3,21 +3,24 @@
 use std::collections::HashMap;
 use std::fmt::Display;
 
-use super::assign::{origins, set, set_emulated_version};
+use super::assign::{assign, origins, set, set_emulated_version};
 use super::check::{self, Problem};
-use super::file_keys::{self, Key};
+use super::file_keys::{self, Key, PEER_SECTION};
 use super::flags::{Draft, Field, Flag, Status};
 use super::mistakes::Written;
+use super::protections::Ignored;
 use super::source::Parsed;
 use crate::log::{self, Line};
 use golang::yaml::{self, Entry, Node};
 
 /// The contents of a configuration file.
+#[derive(Default)]
 pub(super) struct File {
     path: String,
     /// The keys that have a value. Old names come first, so that the new name takes precedence if both are given.
     settings: Vec<Setting>,
     warnings: Vec<Line>,
+    ignored: Vec<Ignored>,
     /// Errors of the structure, with their line numbers.
     errors: Vec<(usize, String)>,
 }
@@ -31,12 +34,10 @@ struct Setting {
 impl File {
     /// Parses the contents of the file at `path`. [`File::apply`] reports the errors.
     pub fn parse(path: &str, bytes: Vec<u8>) -> File {
-        let mut file = File { path: path.into(), settings: vec![], warnings: vec![], errors: vec![] };
-        let document = match yaml::decode(bytes)
-            .inspect(|text| file.warn_no_break_space(text))
-            .and_then(|text| yaml::parse(&text))
-        {
-            Ok(document) => document,
+        let mut file = File { path: path.into(), ..File::default() };
+        let decoded = yaml::decode(bytes).inspect(|text| file.warn_no_break_space(text));
+        let (document, text) = match decoded.and_then(|text| Ok((yaml::parse(&text)?, text))) {
+            Ok(parsed) => parsed,
             Err(error) => {
                 file.errors.push((error.line, error.reason));
                 return file;
@@ -58,9 +59,53 @@ impl File {
             let hint = "only the first YAML document is read; it ends at `---` or at a key that is indented less than \
                         the first one";
             file.warn_line("ignored the rest of the configuration file", line, hint);
+            file.ignore_rest(&text, line);
         }
         file.settings.sort_by_key(|setting| file_keys::precedence(setting.flag));
         file
+    }
+
+    /// Records the settings in the documents from `line` on.
+    fn ignore_rest(&mut self, text: &str, line: usize) {
+        let rest = Vec::from_iter(
+            (1..).zip(text.lines()).map(|(number, text)| if number < line { "" } else { text }),
+        );
+        let Ok(document) = yaml::parse(&rest.join("\n")) else { return };
+        if let Node::Map(entries) = &document.root {
+            entries.iter().for_each(|entry| self.ignore("", entry));
+        }
+        if let Some(next) = document.rest_line.filter(|next| *next > line) {
+            self.ignore_rest(text, next);
+        }
+    }
+
+    /// Records the settings that an ignored entry of a section was meant to be.
+    fn ignore(&mut self, section: &str, entry: &Entry) {
+        match (file_keys::meant(section, &entry.key), &entry.value) {
+            (meant, Node::Map(entries)) => {
+                let section = match meant {
+                    _ if entry.key.to_lowercase().contains("peer") => PEER_SECTION,
+                    Some(Key::Section(name)) => name,
+                    _ => section,
+                };
+                entries.iter().for_each(|entry| self.ignore(section, entry));
+            }
+            (Some(Key::Setting(flag)), value) => {
+                let mut asked = Draft::default();
+                let has_type = put(&mut asked, flag, value).is_ok();
+                // A second mistake must not hide the first.
+                let is_off = matches!(value, Node::Null | Node::Bool(false))
+                    || matches!(value, Node::Text(text) if ["", "false", "no", "off", "0"].contains(&&*text.to_lowercase()));
+                if !has_type && !is_off {
+                    let _ = assign(&mut asked, flag, "true");
+                }
+                let is_certain = has_type && file_keys::letters(&entry.key) == file_keys::letters(flag.name);
+                let source =
+                    format!("{} in line {} of {}", file_keys::join("", &entry.key), entry.line, self.path);
+                self.ignored.push(Ignored { source, remedy: file_keys::place(flag), asked, is_certain });
+            }
+            _ => {}
+        }
     }
 
     /// Warns about a character that text copied from a web page often has, and that looks like a space.
@@ -88,15 +133,28 @@ impl File {
                 used.insert(lower, entry);
             }
         }
+        let mut previous_section = None;
         for entry in entries {
             let winner = used[&entry.key.to_ascii_lowercase()];
             match file_keys::find(section, &entry.key) {
-                None => self.warn_unknown(section, entry),
+                None => {
+                    self.warn_unknown(section, entry);
+                    self.ignore(section, entry);
+                    // The key may have lost its indentation.
+                    if let Some(previous) = previous_section.filter(|_| !matches!(entry.value, Node::Map(_)))
+                    {
+                        self.ignore(previous, entry);
+                    }
+                }
                 Some(_) if !std::ptr::eq(entry, winner) => {
                     let hint = format!("line {} has the same key; keep only one", winner.line);
                     self.warn("ignored a duplicate key of the configuration file", section, entry, hint);
+                    self.ignore(section, entry);
                 }
-                Some(key) => self.read_entry(section, entry, key),
+                Some(key) => {
+                    previous_section = if let Key::Section(name) = key { Some(name) } else { None };
+                    self.read_entry(section, entry, key);
+                }
             }
         }
     }
@@ -106,7 +164,7 @@ impl File {
         match (key, value) {
             (Key::Section(name), Node::Map(entries)) => self.read_section(name, entries),
             // Etcd refuses only this section if it is empty.
-            (Key::Section(name), value) if *value != Node::Null || name == "peer-transport-security" => {
+            (Key::Section(name), value) if *value != Node::Null || name == PEER_SECTION => {
                 let text = format!("{name} must be followed by indented lines of the form `key: value`");
                 self.errors.push((*line, text));
             }
@@ -149,7 +207,7 @@ impl File {
 
     /// Returns the values, the warnings and the errors of the file.
     pub fn apply(&self) -> Parsed {
-        self.apply_settings(self.settings.iter())
+        Parsed { ignored: self.ignored.clone(), ..self.apply_settings(self.settings.iter()) }
     }
 
     fn apply_settings<'a>(&self, settings: impl Iterator<Item = &'a Setting>) -> Parsed {

@@ -33,6 +33,17 @@ const UNIMPLEMENTED: [&str; 4] = [
     "discovery-config.client.auth.token",
 ];
 
+/// The section with the TLS settings for peers. Its keys have the same names as those for clients.
+pub(super) const PEER_SECTION: &str = "peer-transport-security";
+
+/// Says where the key of a flag belongs.
+pub(super) fn place(flag: &Flag) -> String {
+    match split(flag.key) {
+        ("", name) => format!("write it once, as {name} without indentation"),
+        (section, name) => format!("write it once, as {name} indented below {section}"),
+    }
+}
+
 /// The meaning of a key.
 pub(super) enum Key {
     /// Sets this flag.
@@ -111,6 +122,12 @@ pub(super) fn hint(section: &str, name: &str) -> Option<String> {
     })
 }
 
+/// Returns what the ignored key `name` in a section was meant to be.
+pub(super) fn meant(section: &str, name: &str) -> Option<Key> {
+    let (section, name) = split(closest(section, without_value(name))?);
+    find(section, name)
+}
+
 /// Returns the full name of the key that is most similar to `name`. A key is also known by the name of its flag.
 fn closest(section: &str, name: &str) -> Option<&'static str> {
     let written = letters(name);
@@ -130,7 +147,7 @@ fn closest(section: &str, name: &str) -> Option<&'static str> {
 }
 
 /// Returns the letters and digits of a name in lower case, so that `data_dir` and `dataDir` equal `data-dir`.
-fn letters(name: &str) -> String {
+pub(super) fn letters(name: &str) -> String {
     name.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase).collect()
 }
 

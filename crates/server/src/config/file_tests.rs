@@ -17,9 +17,10 @@ fn warnings(text: &str) -> Vec<String> {
         Some((_, Value::Text(text) | Value::Bare(text))) => text.clone(),
         _ => String::new(),
     };
-    let lines =
-        load(text).1.unwrap().exported.log_lines.into_iter().filter(|line| !field(line, "line").is_empty());
+    let lines = load(text).1.map_or_else(|exit| exit.lines, |config| config.exported.log_lines);
     lines
+        .into_iter()
+        .filter(|line| !field(line, "line").is_empty())
         .map(|line| format!("{} {}: {}", field(&line, "line"), field(&line, "key"), field(&line, "hint")))
         .collect()
 }
@@ -196,4 +197,88 @@ fn durations_may_have_units() {
     let durations = [config.backup.retention, config.corrupt_check_time, config.grpc_keepalive_timeout];
     assert_eq!(durations.map(|duration| duration.as_secs()), [2_592_000, 2_592_000, 5]);
     assert_eq!(config.election_ticks(), 20);
+}
+
+const CLIENT_TLS: &str =
+    "listen-client-urls: https://127.0.0.1:1\nclient-transport-security:\n  cert-file: c\n  key-file: k\n";
+const PEER_TLS: &str =
+    "listen-peer-urls: https://127.0.0.1:2\npeer-transport-security:\n  cert-file: c\n  key-file: k\n";
+
+fn refusal(loaded: Result<Settings, Exit>) -> String {
+    loaded.err().map(|exit| reason(&exit)).unwrap_or_default()
+}
+
+#[test]
+fn ignored_key_fails_the_start_if_its_protection_is_missing() {
+    let no_certificate = "client port would admit callers without a certificate";
+    for (start, rest, effect) in [
+        (CLIENT_TLS, "client-cert-auth: true", no_certificate),
+        (CLIENT_TLS, "trusted-ca-file: ca", "as trusted-ca-file indented below client-transport-security"),
+        (CLIENT_TLS, "  client_cert_auth: 'true'", no_certificate),
+        (CLIENT_TLS, "  ca-file: ca", no_certificate),
+        (CLIENT_TLS, "  trusted-ca-file: ca\n  trusted-ca-file:", no_certificate),
+        (CLIENT_TLS, "client-transport-securty:\n  trusted-ca-file: ca", no_certificate),
+        (CLIENT_TLS, "---\nname: a\n---\nclient-transport-security:\n  trusted-ca-file: ca", "in line 9 of"),
+        (CLIENT_TLS, "  trusted-ca-file: ca\nclient-crl-file: crl", "admit revoked certificates"),
+        (CLIENT_TLS, "client-cert-auth: 'yes'", no_certificate),
+        (CLIENT_TLS, "  trusted-ca-file: ca\nallowed-cn: [a]", "client port would admit callers of any name"),
+        ("", "root-password-path: /etc/etcd/root", "begin without authentication"),
+        (PEER_TLS, "trusted-ca-file: ca", "peer port would admit callers without a certificate"),
+        (PEER_TLS, "  trusted-ca-file: ca\npeer-cert-allowed-cn: a,b", "admit callers of any name"),
+        (PEER_TLS, "  host-whitelist: etcd.test", "admit requests for any host"),
+        (PEER_TLS, "  data-dir: /var/lib/etcd", "begin without data in default.etcd"),
+        ("data-dir: missing\n", "wal_dir: /mnt/wal", "begin without data in missing/member/wal"),
+    ] {
+        let refusal = refusal(load(&format!("{start}{rest}")).1);
+        assert!(refusal.contains(effect), "{rest}: {refusal}");
+    }
+}
+
+#[test]
+fn ignored_key_is_only_a_warning_if_it_would_change_no_protection() {
+    for (start, rest) in [
+        (PEER_TLS, "  trusted-ca-file: ca\n  peer-client-cert-auth: true\n  auto-tls: true"),
+        (CLIENT_TLS, "client-cert-auth: false\ntrusted-ca-file:"),
+        (CLIENT_TLS, "peer-trusted-ca-file: ca"),
+        ("", "client-cert-auth: true"),
+        ("data-dir: a\n", "data_dir: b"),
+        ("", "data_dir: ./default.etcd"),
+    ] {
+        assert_eq!(refusal(load(&format!("{start}{rest}")).1), "", "{rest}");
+    }
+}
+
+#[test]
+fn overridden_flag_or_variable_fails_the_start_if_its_protection_is_missing() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("etcd.yml").display().to_string();
+    let name = dir.path().join("a").display().to_string();
+    std::fs::write(&path, format!("{CLIENT_TLS}name: {name}")).unwrap();
+    let load = |flag, env| load_with(&["--config-file", &path, flag], &[env]);
+    let other = ("HOME", "/");
+
+    assert!(refusal(load("--client-cert-auth", other)).contains("--client-cert-auth is ignored"));
+    assert!(refusal(load("--pre-vote", ("ETCD_TRUSTED_CA_FILE", "ca"))).contains("without a certificate"));
+    assert_eq!(load("--pre-vote", ("ETCD_ROOT_PASSWORD", "s3cret")).unwrap().root_password, "s3cret");
+    assert!(load("--check-config", other).unwrap().check_config);
+
+    assert!(refusal(load("--data-dir=/var/lib/etcd", other)).contains("begin without data"));
+    let wal = dir.path().join("a.etcd/member/wal");
+    std::fs::create_dir_all(&wal).unwrap();
+    std::fs::write(wal.join("0.wal"), "").unwrap();
+    assert_eq!(refusal(load("--data-dir=/var/lib/etcd", other)), "");
+}
+
+#[test]
+fn check_of_certificates_needs_a_ca_on_a_port_with_tls() {
+    for (start, rest, expected) in [
+        (CLIENT_TLS, "  client-cert-auth: true", "/etc/ssl/certs/ca-certificates.crt"),
+        (PEER_TLS, "  client-cert-auth: true", "--peer-trusted-ca-file"),
+        (PEER_TLS, "  allowed-cn: [a]", "would keep nobody out"),
+        (CLIENT_TLS, "  crl-file: crl", "would keep nobody out"),
+    ] {
+        let text = format!("{start}{rest}");
+        assert!(refusal(load(&text).1).contains(expected), "{rest}");
+        assert_eq!(refusal(load(&text.replace("https", "http")).1), "", "{rest}");
+    }
 }

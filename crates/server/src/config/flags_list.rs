@@ -9,7 +9,9 @@ use super::flags_old::OLD_FLAGS;
 #[rustfmt::skip]
 pub(super) static FLAGS: &[Flag] = &[
     flag("config-file", General, Text(|d| &mut d.config_file), Supported,
-        "Read the configuration from this YAML or JSON file; all other flags and variables are then ignored. Write a duration in the file with a unit, such as 5s. A bare number, which Go etcd needs, means nanoseconds unless the description of the flag names another unit.").file_key(""),
+        "Read the configuration from this YAML or JSON file; all other flags and variables are then ignored, except --check-config and the root password. Write a duration in the file with a unit, such as 5s. A bare number, which Go etcd needs, means nanoseconds unless the description of the flag names another unit.").file_key(""),
+    flag("check-config", General, Bool(|d| &mut d.config.check_config), Supported,
+        "Check the settings, read the files that they name, and exit. It binds no port and writes nothing, so the member may be running. Balsa only.").file_key(""),
     flag("version", General, Bool(|d| &mut d.version), Supported,
         "Print the version and exit.").file_key(""),
     flag("emulated-version", General, Emulated, Supported,
@@ -215,7 +217,7 @@ pub(super) static FLAGS: &[Flag] = &[
     flag("password-cache", Auth, Bool(|d| &mut d.config.password_cache), Supported,
         "Remember verified passwords as digests in memory for up to five minutes, so that a repeated login needs no hash (docs/security.md). Balsa only."),
     flag("root-password-file", Auth, Text(|d| &mut d.config.root_password_file), Supported,
-        "On a new cluster, create the user root with the password in this file, and enable authentication and RBAC before serving clients (docs/security.md). Balsa only."),
+        "On a new or restored cluster, create the user root with the password in this file, and enable authentication and RBAC before serving clients (docs/security.md). Balsa only."),
     flag("root-password", Auth, Text(|d| &mut d.config.root_password), Supported,
         "The password itself, if --root-password-file is not set. Use the variable, because other users can read a command line. Balsa only."),
     flag("enable-pprof", Monitoring, Bool(|d| &mut d.config.enable_pprof), Partial("the only profile is that of the CPU"),

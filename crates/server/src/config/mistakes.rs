@@ -7,6 +7,7 @@ use golang::{Url, quote};
 use super::Settings;
 use super::assign::assign;
 use super::flags::{Draft, Field, Flag};
+use super::protections::Ignored;
 use super::source::redacted_flag_value;
 use crate::hints::Mistake;
 
@@ -109,6 +110,17 @@ impl Written {
         Some(Mistake { text: format!("{} must be {form}", self.source), signs: vec![self.as_in_errors()] })
     }
 
+    /// Describes this flag or variable for the case that the file at `path` overrides it.
+    pub fn ignored(&self, path: &str) -> Option<Ignored> {
+        let mut asked = Draft::default();
+        assign(&mut asked, self.flag, &self.value).ok()?;
+        let remedy = format!(
+            "a configuration file overrides all flags and variables, so set {} in {path}",
+            self.flag.key
+        );
+        Some(Ignored { source: self.source.clone(), remedy, asked, is_certain: true })
+    }
+
     /// Reports a flag or variable that would have made a difference without the configuration file.
     pub fn overridden(&self, of_file: &mut Draft) -> Option<Mistake> {
         let (flag, mut own) = (self.flag, Draft::default());
@@ -177,6 +189,17 @@ pub(super) fn stray_argument(argument: &str, previous: Option<&Written>) -> Opti
 
 /// Finds settings that cannot work together.
 pub(super) fn contradictions(config: &Settings) -> Vec<Mistake> {
+    let mut found = port_conflicts(config);
+    if config.initial_members().is_ok_and(|members| members.len() == 1) {
+        let text = "this member is to join a cluster, but --initial-cluster lists no other; list all members there, or set \
+                    --initial-cluster-state=new for a new cluster";
+        found.push(Mistake { text: text.into(), signs: vec!["cannot fetch cluster info".into()] });
+    }
+    found
+}
+
+/// Finds the listeners that need the same port.
+pub fn port_conflicts(config: &Settings) -> Vec<Mistake> {
     let flags = [
         ("--listen-peer-urls", &config.listen_peer_urls),
         ("--listen-client-urls", &config.listen_client_urls),
@@ -203,11 +226,6 @@ pub(super) fn contradictions(config: &Settings) -> Vec<Mistake> {
             });
         }
     }
-    if config.initial_members().is_ok_and(|members| members.len() == 1) {
-        let text = "this member is to join a cluster, but --initial-cluster lists no other; list all members there, or set \
-                    --initial-cluster-state=new for a new cluster";
-        found.push(Mistake { text: text.into(), signs: vec!["cannot fetch cluster info".into()] });
-    }
     found
 }
 
@@ -217,5 +235,6 @@ fn share_a_port(one: &Url, other: &Url) -> bool {
         |(one, other): (IpAddr, IpAddr)| one == other || one.is_unspecified() || other.is_unspecified();
     !one.is_socket_file()
         && one.port() == other.port()
+        && one.port() != "0"
         && address(one).zip(address(other)).is_some_and(overlap)
 }

@@ -5,7 +5,8 @@
 //! the log was opened.
 //!
 //! `flags_list.rs` lists all flags. `source.rs` parses flags and environment variables, `file.rs` parses the file, and
-//! `check.rs` validates the result. `mistakes.rs` finds the causes that a failed start names.
+//! `check.rs` validates the result. `protections.rs` judges what was ignored, and `mistakes.rs` finds the causes that a
+//! failed start names.
 mod assign;
 mod check;
 mod default_host;
@@ -20,6 +21,7 @@ mod flags_list;
 mod flags_old;
 mod help;
 mod mistakes;
+mod protections;
 mod source;
 #[cfg(test)]
 mod tests;
@@ -44,6 +46,7 @@ use file::File;
 use flags::{Draft, Flag, Status};
 use flags_list::FLAGS;
 use mistakes::Written;
+pub(crate) use mistakes::port_conflicts;
 use source::{Args, Parsed};
 
 /// Output and status of a process that ends before a member starts.
@@ -138,6 +141,10 @@ pub fn load_settings(
         return Err(Exit { stdout: version(), ..Exit::default() });
     }
     let file = parsed.source(&env)?;
+    let missing = protections::missing(&parsed.ignored, &parsed.draft.config);
+    if parsed.errors.is_empty() {
+        parsed.errors = missing;
+    }
     parsed.warn_deprecated();
     parsed.warn_without_effect();
     parsed.warn_of_auth_variables(&env);
@@ -157,7 +164,7 @@ pub fn load_settings(
     hints::note(mistakes::contradictions(&config));
     parsed.log_lines.extend(file.and_then(|file| file.check_initial_cluster(&config)));
     if config.data_dir.is_empty() {
-        config.data_dir = format!("{}.etcd", config.name);
+        config.data_dir = data_dir(&config);
         parsed.log_lines.push(log::line!(Warn, logger: "", "'data-dir' was empty; using default",
             "data-dir" = &config.data_dir));
     }
@@ -167,10 +174,16 @@ pub fn load_settings(
     Ok(parsed.draft.config)
 }
 
+/// Returns the data directory, or its default.
+fn data_dir(config: &Settings) -> String {
+    if config.data_dir.is_empty() { format!("{}.etcd", config.name) } else { config.data_dir.clone() }
+}
+
 /// Returns the values of all flags that have an effect, without secrets.
 fn redacted_values(draft: &mut Draft) -> BTreeMap<&'static str, String> {
     let has_effect = |flag: &&Flag| matches!(flag.status, Status::Supported | Status::Partial(_));
-    let flags = FLAGS.iter().filter(has_effect).filter(|flag| flag.name != "version");
+    let flags =
+        FLAGS.iter().filter(has_effect).filter(|flag| !matches!(flag.name, "version" | "check-config"));
     flags.map(|flag| (flag.name, source::redacted_flag_value(flag, &flag.value(draft)))).collect()
 }
 
@@ -209,9 +222,21 @@ impl Parsed {
             let verb = if e.kind() == std::io::ErrorKind::IsADirectory { "read" } else { "open" };
             Exit::invalid_config(format!("{verb} {path}: {}", golang::io_error(&e)))
         })?;
-        let ignored: Vec<&str> = self.given.iter().copied().filter(|name| *name != "config-file").collect();
         let file = File::parse(&path, bytes);
-        let arguments = std::mem::replace(self, file.apply()).arguments;
+        let Parsed { arguments, given, draft, .. } = std::mem::replace(self, file.apply());
+        let mut variables = source::variables(env);
+        let checks = variables.extract_if(.., |written| written.flag.name == "check-config").next();
+        self.draft.config.check_config = draft.config.check_config
+            || checks.is_some_and(|written| golang::parse_bool(&written.value).ok() != Some(false));
+        self.ignored.extend(arguments.iter().chain(&variables).filter_map(|written| written.ignored(&path)));
+        let kept = protections::keep_root_password(&self.ignored, &mut self.draft.config);
+        let is_used = |name: &str| {
+            matches!(name, "config-file" | "check-config")
+                || kept.is_some() && name.starts_with("root-password")
+        };
+        let ignored = Vec::from_iter(given.into_iter().filter(|name| !is_used(name)));
+        self.log_lines.extend(kept);
+
         file.texts().filter_map(|written| written.leftovers()).for_each(|mistake| self.warn_of(mistake));
         self.log_lines.push(log::line!(Info, logger: "",
             "loaded server configuration, other configuration command line flags and environment variables will be ignored if provided",
@@ -221,15 +246,12 @@ impl Parsed {
                 "ignored flags of the command line because a configuration file is used", "flags" = ignored));
         }
         hints::note(arguments.iter().filter_map(|written| written.overridden(&mut self.draft)));
-        for (name, value) in env.iter().filter(|(_, value)| !value.is_empty()) {
-            let Some(flag) = FLAGS.iter().find(|flag| flag.env() == *name) else { continue };
-            if flag.name == "emulated-version" && self.draft.emulated_version.is_none() {
+        for written in variables {
+            if written.flag.name == "emulated-version" && self.draft.emulated_version.is_none() {
                 self.log_lines.push(log::line!(Warn, logger: "",
                     "ignored ETCD_EMULATED_VERSION because a configuration file is used; set emulated-version there, or the \
                      way back to an older etcd needs a downgrade"));
-            } else if let Some(mistake) =
-                (Written { source: name.clone(), flag, value: value.clone() }).overridden(&mut self.draft)
-            {
+            } else if let Some(mistake) = written.overridden(&mut self.draft) {
                 self.warn_of(mistake);
             }
         }

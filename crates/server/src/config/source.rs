@@ -7,12 +7,29 @@ use golang::quote;
 use super::assign::assign;
 use super::flags::{Draft, Flag, Status};
 use super::mistakes::Written;
+use super::protections::Ignored;
 use super::{features, flags_list};
 use crate::hints;
 use crate::log::{self, Line, REMOVED, without_passwords};
 
 /// The variables of the root password, which the scripts in Bitnami's image read too.
 const ROOT_PASSWORD_VARIABLES: [&str; 2] = ["ETCD_ROOT_PASSWORD", "ETCD_ROOT_PASSWORD_FILE"];
+
+/// Returns the variables that set a flag, unless a file overrides them.
+pub(super) fn variables(env: &[(String, String)]) -> Vec<Written> {
+    let is_for_scripts = |name: &str| runs_bitnami_scripts(env) && ROOT_PASSWORD_VARIABLES.contains(&name);
+    let set = env.iter().filter(|(name, value)| !value.is_empty() && !is_for_scripts(name));
+    let written = set.filter_map(|(name, value)| {
+        let flag = flags_list::FLAGS.iter().find(|flag| flag.env() == *name)?;
+        Some(Written { source: name.clone(), flag, value: value.clone() })
+    });
+    written.collect()
+}
+
+/// These scripts expect to create root themselves.
+fn runs_bitnami_scripts(env: &[(String, String)]) -> bool {
+    env.iter().any(|(name, value)| name == "BITNAMI_ROOT_DIR" && !value.is_empty())
+}
 
 /// The parsed values before they are validated.
 #[derive(Default)]
@@ -26,6 +43,8 @@ pub(super) struct Parsed {
     pub log_lines: Vec<Line>,
     /// Errors of values that could not be parsed.
     pub errors: Vec<String>,
+    /// The settings that a file misplaces or overrides.
+    pub ignored: Vec<Ignored>,
     /// The first argument that is not a flag.
     pub first_positional: Option<String>,
 }
@@ -115,11 +134,8 @@ impl Parsed {
         }
         let by_argument = self.given.clone();
         let mut used = BTreeSet::from(["ETCD_VERSION".to_string()]);
-        // Bitnami's scripts, which export BITNAMI_ROOT_DIR, expect to create root themselves. Bitnami's chart sets these
-        // variables by default, so an argument overrides them without a conflict.
-        if value("BITNAMI_ROOT_DIR").is_some()
-            || by_argument.iter().any(|name| name.starts_with("root-password"))
-        {
+        // Bitnami's chart sets these variables by default, so an argument overrides them without a conflict.
+        if runs_bitnami_scripts(env) || by_argument.iter().any(|name| name.starts_with("root-password")) {
             used.extend(ROOT_PASSWORD_VARIABLES.map(String::from));
         } else if env.iter().any(|(name, value)| name == "ETCD_ROOT_PASSWORD" && value.is_empty()) {
             self.log_lines.push(log::line!(Warn, logger: "",

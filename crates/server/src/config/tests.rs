@@ -479,6 +479,7 @@ fn flag_list_has_all_flags_of_etcd() {
             "auto-repair",
             "avoid-leadership",
             "avoid-sick-members",
+            "check-config",
             "emulated-version",
             "event-loops",
             "fast-failover",

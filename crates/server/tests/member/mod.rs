@@ -4,6 +4,7 @@ mod audit;
 mod auth_jwt;
 mod auth_stream;
 mod certificates;
+mod check_config;
 mod checksums;
 mod container;
 mod crash;

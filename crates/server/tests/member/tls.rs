@@ -33,7 +33,7 @@ const LISTED_FLAGS: &str = "--listen-client-urls=https://127.0.0.1:CLIENT --adve
     --cert-file=member.pem --key-file=member.key --trusted-ca-file=ca.pem --client-cert-allowed-hostname=alice.invalid \
     --listen-peer-urls=https://127.0.0.1:PEER --initial-advertise-peer-urls=https://127.0.0.1:PEER \
     --initial-cluster=m=https://127.0.0.1:PEER --peer-cert-file=member.pem --peer-key-file=member.key \
-    --peer-client-cert-auth --peer-cert-allowed-cn=member --peer-skip-client-san-verification";
+    --peer-trusted-ca-file=ca.pem --peer-client-cert-auth --peer-cert-allowed-cn=member --peer-skip-client-san-verification";
 const GENERATED_FLAGS: &str = "--auto-tls --peer-auto-tls --tls-min-version=TLS1.3 --listen-client-urls=https://127.0.0.1:CLIENT \
     --advertise-client-urls=https://127.0.0.1:CLIENT --listen-peer-urls=https://127.0.0.1:PEER \
     --initial-advertise-peer-urls=https://127.0.0.1:PEER --initial-cluster=m=https://127.0.0.1:PEER";
@@ -241,7 +241,7 @@ fn launch(etcd: &Path, dir: &Path, ports: [u16; PORTS.len()], flags: &str) -> Pr
     let mut command = process::command(etcd);
     command.args(["--name=m", "--data-dir=data"]).args(with_ports(flags, ports).split_whitespace());
     command.current_dir(dir);
-    or_fail(Process::spawn_logged(command.env("SSL_CERT_FILE", "ca.pem"), &dir.join("log")))
+    or_fail(Process::spawn_logged(&mut command, &dir.join("log")))
 }
 
 /// Runs a test on all [`servers_3_7`] at the same time.
@@ -358,7 +358,7 @@ fn check_users(server: &Server) {
 
 #[test]
 #[ignore = "external: openssl"]
-fn allow_lists_and_cas_of_the_system_restrict_clients() {
+fn allow_lists_restrict_clients() {
     with_each(|etcd| {
         let server = Server::start(etcd, LISTED_FLAGS);
         server.check("listed");

@@ -77,15 +77,18 @@ impl AuditLog {
             }
             return Ok(None);
         }
-        let policy = match config.policy.as_str() {
-            "" => Policy::default(),
-            path => {
-                read_policy(path, paths).map_err(|reason| format!("audit log policy {path}: {reason}"))?
-            }
-        };
+        let policy = policy_of(config, paths)?;
         let file =
             writer::LogFile::open(config).map_err(|reason| format!("audit log {}: {reason}", config.path))?;
         Ok(Some(OpenLog { paths, policy, mode: config.mode, file }))
+    }
+
+    /// Reads the policy, but does not open the log.
+    ///
+    /// # Errors
+    /// The policy is invalid.
+    pub fn check(config: &Audit, paths: &[&'static str]) -> Result<(), String> {
+        policy_of(config, paths).map(drop)
     }
 
     /// Returns how calls of a path are recorded, or `None` if they are never recorded. Each connection has its own
@@ -136,6 +139,13 @@ impl OpenLog {
         let run = move || writer::Writer::new(file, member).run(&written);
         let writer = std::thread::Builder::new().name("audit-writer".into()).spawn(run)?;
         Ok(AuditLog { methods, output, writer: Mutex::new(Some(writer)) })
+    }
+}
+
+fn policy_of(config: &Audit, paths: &[&'static str]) -> Result<Policy, String> {
+    match config.policy.as_str() {
+        "" => Ok(Policy::default()),
+        path => read_policy(path, paths).map_err(|reason| format!("audit log policy {path}: {reason}")),
     }
 }
 
