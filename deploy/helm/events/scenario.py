@@ -80,6 +80,8 @@ def lose_two(release: Release) -> None:
     pods = release.pods()
     survivor = pods[2]
     release.report(f"  the writer pauses, so that {survivor.name} and the backup have all writes before the loss")
+    # A login needs a quorum, so the token must not expire before the last check.
+    release.client.token = ""
     with release.writer.paused():
         for pod in pods:
             checks.check_writes(release, pod)
