@@ -42,6 +42,9 @@ pub type ResponseFuture = BoxFuture<'static, Response<Body>>;
 /// Handles a request of HTTP/1.1.
 pub type HttpHandler = Arc<dyn Fn(Request<Incoming>, &Arc<Http1Connection>) -> ResponseFuture + Send + Sync>;
 
+/// Limit of a read from a client, and with it of the buffer that its idle connection keeps.
+const CLIENT_READ_BYTES_MAX: usize = 32 * 1024;
+
 type Heir = Box<dyn FnOnce(ReadAhead) -> BoxFuture<'static, ()> + Send>;
 
 /// What a handler may use of its connection.
@@ -275,7 +278,9 @@ pub async fn serve(
     limits: Limits,
     handle: ConnectionHandle,
 ) {
-    let socket = ReadAhead::new(socket, buffered, handle.memory().clone());
+    // Only the connections of peers expire. They are few, and carry snapshots.
+    let read_bytes_max = if limits.idle_timeout.is_some() { usize::MAX } else { CLIENT_READ_BYTES_MAX };
+    let socket = ReadAhead::new(socket, buffered, read_bytes_max, handle.memory().clone());
     let (memory_bytes, unread_body, heir, has_input_ended, stage) = Default::default();
     let shared = Arc::new(Http1Connection {
         client,

@@ -30,18 +30,21 @@ struct State {
     is_reader_waiting: bool,
     /// When the reader got the first byte since the last write.
     unanswered_since: Option<Instant>,
+    /// Most that the reader gets at a time. hyper doubles its buffer after each read that fills it, and keeps it.
+    read_bytes_max: usize,
     /// Counts the progress of the client.
     memory: Account,
 }
 
 impl ReadAhead {
     /// `ahead` contains bytes that were already read from the socket.
-    pub(crate) fn new(socket: Socket, ahead: BytesMut, memory: Account) -> ReadAhead {
+    pub(crate) fn new(socket: Socket, ahead: BytesMut, read_bytes_max: usize, memory: Account) -> ReadAhead {
         ReadAhead(Arc::new(Mutex::new(State {
             socket,
             ahead,
             is_reader_waiting: false,
             unanswered_since: None,
+            read_bytes_max,
             memory,
         })))
     }
@@ -89,7 +92,21 @@ fn fill(socket: &mut Socket, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) {
 
 impl AsyncRead for ReadAhead {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let State { socket, ahead, is_reader_waiting, unanswered_since, memory } = &mut *self.0.lock();
+        let mut state = self.0.lock();
+        if buf.remaining() <= state.read_bytes_max {
+            return state.poll_read(cx, buf);
+        }
+        let mut part = ReadBuf::new(buf.initialize_unfilled_to(state.read_bytes_max));
+        let read = state.poll_read(cx, &mut part);
+        let len = part.filled().len();
+        buf.advance(len);
+        read
+    }
+}
+
+impl State {
+    fn poll_read(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let State { socket, ahead, is_reader_waiting, unanswered_since, memory, .. } = self;
         let room = buf.remaining();
         let read = if ahead.is_empty() {
             Pin::new(socket).poll_read(cx, buf)
