@@ -81,6 +81,19 @@ impl RevocableTx {
     }
 }
 
+impl Clone for RevocableTx {
+    /// Returns a handle of the same transaction, which is revoked if this one is.
+    fn clone(&self) -> RevocableTx {
+        let mut transactions = self.current.revocable.0.lock();
+        let id = transactions.next;
+        transactions.next += 1;
+        if let Some(tx) = transactions.by_id.get(&self.id).cloned() {
+            transactions.by_id.insert(id, tx);
+        }
+        RevocableTx { current: self.current.clone(), id }
+    }
+}
+
 impl Drop for RevocableTx {
     fn drop(&mut self) {
         let tx = self.current.revocable.0.lock().by_id.remove(&self.id);

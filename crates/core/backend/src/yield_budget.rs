@@ -5,7 +5,7 @@ const YIELD_INTERVAL: usize = 256;
 
 /// Makes a long computation yield its core regularly. Otherwise Linux may let a thread that was woken wait on the same
 /// core until the next timer tick, up to 4 ms later, even if another core is idle.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct YieldBudget {
     done: usize,
 }

@@ -35,6 +35,7 @@ const CHUNK_BYTES: usize = if cfg!(test) { 64 } else { 64 * 1024 };
 /// The contents are fixed at creation; later writes do not change them. While the client does not read, the pages and
 /// write buffers that a lazy range pins are bounded (see [`RevocableTx`]). Once its transaction has been revoked, a
 /// compaction may end it with an error.
+#[derive(Clone)]
 pub struct LazyRange {
     tx: RevocableTx,
     shared: std::sync::Arc<crate::kv::Shared>,
@@ -66,6 +67,7 @@ pub enum MaybeLazyRange {
 }
 
 /// A record that has been looked up.
+#[derive(Clone)]
 enum LocatedRecord {
     InFile(ValueLocation),
     Pending(Bytes),
@@ -446,7 +448,7 @@ pub(crate) fn find<'a>(
 }
 
 /// A queue of revisions, delta-encoded because adjacent keys are often written together.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct PackedRevisions {
     chunks: VecDeque<Vec<u8>>,
     /// Offset of the next revision in the first chunk.

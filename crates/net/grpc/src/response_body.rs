@@ -94,6 +94,9 @@ pub trait LazyRecords: Send {
     /// # Errors
     /// The records cannot be read any more. The call ends with this status.
     fn read(&mut self, out: &mut BytesMut, until: usize) -> Result<(), Status>;
+
+    /// Returns a second reader of the records that were not read yet.
+    fn fork(&self) -> Box<dyn LazyRecords>;
 }
 
 impl Records {
@@ -439,6 +442,30 @@ impl Body {
         }
     }
 
+    /// Returns whether [`next_chunk`](Self::next_chunk) continues a message.
+    pub fn has_more(&self) -> bool {
+        matches!(self, Body::Unary(unary) if !(unary.first.is_empty() && unary.ready.is_empty() && unary.is_encoded()))
+    }
+
+    /// Returns a second reader of the rest of a [`Body::Unary`], which shares its memory. For other bodies it is empty.
+    #[must_use]
+    pub fn fork(&self) -> Body {
+        let Body::Unary(unary) = self else { return Body::Empty };
+        Body::Unary(Unary {
+            first: unary.first.clone(),
+            ready: unary.ready.clone(),
+            partial_chunk: unary.partial_chunk.clone(),
+            records: match &unary.records {
+                Records::InMemory(records) => Records::InMemory(records.clone()),
+                Records::Lazy(records) => Records::Lazy(records.fork()),
+            },
+            tail: unary.tail.clone(),
+            trailers: unary.trailers,
+            error: unary.error.clone(),
+            memory: None,
+        })
+    }
+
     /// Returns the first bytes of the message of a [`Body::Unary`]. They include all fields before the records of a
     /// list.
     pub fn message_start(&self) -> &[u8] {
@@ -567,11 +594,15 @@ impl Unary {
         std::iter::once(&self.first).chain(&self.ready).chain(records)
     }
 
+    /// Returns whether all of the message is in `first` and `ready`.
+    fn is_encoded(&self) -> bool {
+        self.partial_chunk.is_empty() && self.records.is_empty() && self.tail.is_empty()
+    }
+
     /// Returns whether the message is in memory and small enough to be compressed on the event loop.
     fn is_compressible(&self) -> bool {
         let ready: usize = self.ready.iter().map(Bytes::len).sum();
-        let is_encoded = self.partial_chunk.is_empty() && self.records.is_empty() && self.tail.is_empty();
-        is_encoded && self.error.is_none() && self.first.len() + ready <= COMPRESS_MAX_BYTES
+        self.is_encoded() && self.error.is_none() && self.first.len() + ready <= COMPRESS_MAX_BYTES
     }
 
     fn next(&mut self) -> Option<Bytes> {
@@ -590,8 +621,7 @@ impl Unary {
         if !self.first.is_empty() {
             return Some(std::mem::take(&mut self.first));
         }
-        let is_encoded = self.partial_chunk.is_empty() && self.records.is_empty() && self.tail.is_empty();
-        if self.ready.is_empty() && !is_encoded {
+        if self.ready.is_empty() && !self.is_encoded() {
             let mut out = BytesMut::with_capacity(CHUNK_BYTES + FRAME_BYTES);
             out.put_slice(&self.partial_chunk);
             self.partial_chunk.clear();

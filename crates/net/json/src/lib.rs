@@ -23,7 +23,7 @@ use prost_reflect::{DescriptorPool, MessageDescriptor};
 
 pub use ignored::Ignored;
 pub use request::{NESTING_MAX, Request, request};
-pub use response::{Progress, Responses};
+pub use response::{Counter, Progress, Responses};
 pub use split::Splitter;
 
 /// Size of the header of a gRPC message: a flag for compression, and the length.

@@ -30,6 +30,7 @@ pub enum Progress {
 }
 
 /// Converts the responses of one call.
+#[derive(Clone)]
 pub struct Responses {
     message: MessageDescriptor,
     input: Bytes,
@@ -37,8 +38,42 @@ pub struct Responses {
     message_bytes: usize,
     /// The messages that have begun, from the outermost one.
     open: Vec<OpenMessage>,
+    /// For a [`Counter`], the bytes of JSON that were left out.
+    omitted_bytes: Option<usize>,
 }
 
+/// Counts the JSON that a converter has still to write for its current message.
+pub struct Counter {
+    converter: Responses,
+    out: Vec<u8>,
+    /// The bytes that were counted before the last pause.
+    earlier_bytes: usize,
+}
+
+impl Counter {
+    /// See [`Responses::push`].
+    pub fn push(&mut self, chunk: Bytes) {
+        self.converter.push(chunk);
+    }
+
+    /// Like [`Responses::write`]. It pauses after each `step_bytes`.
+    pub fn count(&mut self, step_bytes: usize) -> Result<Progress, Error> {
+        let progress = self.converter.write(&mut self.out, step_bytes)?;
+        if progress == Progress::Paused {
+            self.earlier_bytes = self.total_bytes();
+            self.converter.omitted_bytes = Some(0);
+            self.out.clear();
+        }
+        Ok(progress)
+    }
+
+    /// Returns the length of the JSON so far.
+    pub fn total_bytes(&self) -> usize {
+        self.earlier_bytes + self.out.len() + self.converter.omitted_bytes.unwrap_or(0)
+    }
+}
+
+#[derive(Clone)]
 struct OpenMessage {
     message: MessageDescriptor,
     /// Number of its bytes that are neither converted nor part of an open message within it.
@@ -55,7 +90,14 @@ impl Responses {
             input: Bytes::new(),
             message_bytes: 0,
             open: Vec::new(),
+            omitted_bytes: None,
         }
+    }
+
+    /// Returns a counter that goes on from the current position.
+    pub fn counter(&self) -> Counter {
+        let converter = Responses { omitted_bytes: Some(0), ..self.clone() };
+        Counter { converter, out: Vec::new(), earlier_bytes: 0 }
     }
 
     /// Appends bytes of gRPC messages, with their frame headers. Messages must not be compressed.
@@ -75,7 +117,7 @@ impl Responses {
     }
 
     /// Returns the number of bytes of the current message that are not converted.
-    pub fn left_bytes(&self) -> usize {
+    fn left_bytes(&self) -> usize {
         self.open.iter().map(|open| open.left_bytes).sum()
     }
 
@@ -100,10 +142,10 @@ impl Responses {
                 open.end_field(out);
                 out.push(b'}');
                 self.open.pop();
-            } else if out.len() >= len_max {
+            } else if out.len() + self.omitted_bytes.unwrap_or(0) >= len_max {
                 return Ok(Progress::Paused);
             } else {
-                match open.write_field(&mut self.input, out)? {
+                match open.write_field(&mut self.input, out, self.omitted_bytes.as_mut())? {
                     Step::NeedsInput => return Ok(self.needs_input()),
                     Step::Written => {}
                     Step::Opened(inner) => self.open.push(inner),
@@ -135,7 +177,12 @@ impl OpenMessage {
     }
 
     /// Converts the next field, or opens it if it is a message that contains messages.
-    fn write_field(&mut self, input: &mut Bytes, out: &mut Vec<u8>) -> Result<Step, Error> {
+    fn write_field(
+        &mut self,
+        input: &mut Bytes,
+        out: &mut Vec<u8>,
+        omitted_bytes: Option<&mut usize>,
+    ) -> Result<Step, Error> {
         let Some(head) = input.get(..self.left_bytes.min(FIELD_HEAD_BYTES_MAX)) else {
             return Ok(Step::NeedsInput);
         };
@@ -163,7 +210,13 @@ impl OpenMessage {
             Some(field) if field.kind().as_message().is_some_and(is_record) => {
                 encoded.advance(head_len);
                 self.begin_field(&field, out);
-                write_record(&KeyValue::decode(encoded).map_err(malformed)?, out);
+                let mut record = KeyValue::decode(encoded).map_err(malformed)?;
+                if let Some(omitted_bytes) = omitted_bytes {
+                    // One group of base64 stands for the value, whose length is known without encoding it.
+                    *omitted_bytes += base64_len(record.value.len().saturating_sub(3));
+                    record.value.truncate(3);
+                }
+                write_record(&record, out);
             }
             Some(field) => self.write_value(&field, encoded, out)?,
             None => {}
@@ -261,11 +314,15 @@ fn write_bytes(name: &[u8], bytes: &[u8], out: &mut Vec<u8>) {
     if !bytes.is_empty() {
         out.extend_from_slice(name);
         let start = out.len();
-        out.resize(start + bytes.len().div_ceil(3) * 4, 0);
+        out.resize(start + base64_len(bytes.len()), 0);
         // The slice has exactly the length of the result.
         let _ = STANDARD.encode_slice(bytes, &mut out[start..]);
         out.push(b'"');
     }
+}
+
+fn base64_len(bytes: usize) -> usize {
+    bytes.div_ceil(3) * 4
 }
 
 fn write_integer(name: &[u8], number: i64, out: &mut Vec<u8>) {

@@ -115,13 +115,32 @@ async fn stalled_body_is_refused_but_an_idle_stream_stays() {
     join_all(BOTH_VERSIONS.iter().map(start).map(stall)).await;
 }
 
+/// Lists all keys as Perl's Net::Etcd does, and returns the only chunk.
+async fn as_one_chunk(port: u16) -> Vec<u8> {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    let body = r#"{"key":"AA==","range_end":"AA=="}"#;
+    let head = "POST /v3/kv/range HTTP/1.1\r\nHost: localhost\r\nUser-Agent: Mozilla/5.0 (compatible; U; AnyEvent-HTTP/2.25)";
+    let mut socket = tokio::net::TcpStream::connect(("127.0.0.1", port)).await.expect("a connection");
+    let request = format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+    socket.write_all(request.as_bytes()).await.expect("a request");
+    let mut response = String::new();
+    socket.read_to_string(&mut response).await.expect("a response");
+    let (_, chunks) = response.split_once("\r\n\r\n").expect("a head");
+    let [length, chunk, "0", "", ""] = Vec::from_iter(chunks.split("\r\n"))[..] else {
+        panic!("not one chunk")
+    };
+    assert_eq!(usize::from_str_radix(length, 16), Ok(chunk.len()));
+    chunk.into()
+}
+
 /// Go etcd builds the whole response in memory.
 #[tokio::test]
 #[ignore = "external: openssl"]
 async fn large_range_is_streamed() {
     const KEYS: usize = 120;
     const VALUE_BYTES: usize = 99_000;
-    for gateway in BOTH_VERSIONS.iter().map(|listener| Gateway::start(&balsa(), *listener, &[])) {
+    for listener in BOTH_VERSIONS {
+        let gateway = Gateway::start(&balsa(), *listener, &[]);
         let connection = Connection::open(gateway.grpc_port).await;
         for n in 0..KEYS {
             let (key, value) = (format!("k{n:03}").into(), vec![0; VALUE_BYTES].into());
@@ -130,10 +149,12 @@ async fn large_range_is_streamed() {
         }
         let before_kib = gateway.member.memory_kib("RssAnon:");
         // Several clients wait after the first chunk, so that freed memory of the puts cannot hide their responses.
-        let mut ranges = Vec::new();
+        let (mut ranges, mut length) = (Vec::new(), 0);
         for _ in 0..3 {
             let mut range = gateway.post("/v3/kv/range", json!({"key": "AA==", "range_end": "AA=="})).await;
-            assert_eq!(range.head().await.status, 200);
+            let head = range.head().await;
+            assert_eq!(head.status, 200);
+            length = head.header("content-length").parse().expect("a length");
             ranges.push(range);
         }
         let (mut text, mut peak_kib) = (Vec::new(), 0);
@@ -143,6 +164,11 @@ async fn large_range_is_streamed() {
         }
         let grown_bytes = peak_kib.saturating_sub(before_kib) * 1024;
         assert!(grown_bytes < (KEYS * VALUE_BYTES) as u64, "three responses take {grown_bytes} bytes");
+
+        assert_eq!(text.len(), length);
+        if *listener == BOTH_VERSIONS[0] {
+            assert!(as_one_chunk(gateway.grpc_port).await == text);
+        }
 
         let response: Value = serde_json::from_slice(&text).expect("JSON");
         let (kvs, value) = (response["kvs"].as_array().expect("keys"), "A".repeat(VALUE_BYTES / 3 * 4));

@@ -31,6 +31,10 @@ impl LazyRecords for StoredRecords {
     fn read(&mut self, out: &mut BytesMut, until: usize) -> Result<(), Status> {
         self.0.read(out, until).map_err(|error| read_error(&error, &self.1))
     }
+
+    fn fork(&self) -> Box<dyn LazyRecords> {
+        Box::new(StoredRecords(self.0.clone(), self.1.clone()))
+    }
 }
 
 /// Returns the status for a list that could not be read to the end.

@@ -3,11 +3,12 @@
 //! A request is converted to a gRPC call and passed to [`rpc::serve`], like a call from a connection. Admission,
 //! deadlines, permissions, budgets, metrics and the audit log therefore apply unchanged. No route has its own handler.
 //!
-//! A very large range is converted while the client reads it. If it fails on the way, its JSON is incomplete, and a line
+//! A long range is counted first, and then converted while the client reads it. If it fails on the way, its JSON is incomplete, and a line
 //! with the error follows.
 
 mod errors;
 mod metadata;
+mod one_chunk;
 mod requests;
 mod responses;
 mod websocket;
@@ -21,7 +22,7 @@ use grpc::http1::{Http1Connection, InputEnd};
 use grpc::listener::Client;
 use grpc::request_body::RequestBody;
 use grpc::response_body::{Body, StreamResponse};
-use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Version, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, header};
 use json::Ignored;
 use proto::methods::{Kind, Method};
 use tokio::sync::oneshot;
@@ -37,8 +38,6 @@ use responses::Responses;
 /// Beginning of all routes.
 pub const PREFIX: &str = "/v3/";
 const JSON: &str = "application/json";
-/// Go sends a longer response as one chunk without a length. Perl's Net::Etcd reads only a chunk to its end.
-const SIZED_BYTES_MAX: usize = 2048;
 /// The response header that names the unknown fields and enum values of a request.
 const IGNORED: HeaderName = HeaderName::from_static("balsa-ignored");
 /// A stream sends its head with its first message. If the request has unknown names, it waits only this long for one.
@@ -69,8 +68,8 @@ pub async fn serve(
     let Some(method) = Method::of_route(path) else {
         return errors.no_route(StatusCode::NOT_FOUND, Code::NotFound);
     };
-    if let Some(connection) = upgrade.filter(|_| websocket::is_requested(&head.headers)) {
-        return websocket::serve(member, method, &head, connection).await;
+    if let Some(connection) = upgrade.as_ref().filter(|_| websocket::is_requested(&head.headers)) {
+        return websocket::serve(member, method, &head, connection.clone()).await;
     }
     if !metadata::is_post(&head) {
         return errors.no_route(StatusCode::METHOD_NOT_ALLOWED, Code::Unimplemented);
@@ -78,9 +77,14 @@ pub async fn serve(
     let mut ignored = Ignored::default();
     let call = start_call(member, method, &head.headers, body, client, input_end, &mut ignored);
     let mut response = match call.await {
-        Ok(responses) => respond(responses, &ignored, errors, head.version).await,
+        Ok(responses) => respond(responses, &ignored, errors).await,
         Err(status) => errors.response(&status, false),
     };
+    if let Some(connection) = upgrade.filter(|_| one_chunk::is_needed(&head.headers))
+        && let Some(length) = one_chunk::length(&response)
+    {
+        return one_chunk::send(connection, length, response.into_body()).await;
+    }
     if !ignored.is_empty()
         && let Ok(names) = HeaderValue::try_from(ignored.to_string())
     {
@@ -199,26 +203,29 @@ async fn interruption(
 }
 
 /// Returns the HTTP response. Its status depends on the first message, or on the error in its place.
-async fn respond(
-    mut responses: Responses,
-    ignored: &Ignored,
-    errors: ErrorFormat,
-    version: Version,
-) -> Response<Body> {
-    let has_length = |all: &[u8]| version != Version::HTTP_11 || all.len() <= SIZED_BYTES_MAX;
+async fn respond(mut responses: Responses, ignored: &Ignored, errors: ErrorFormat) -> Response<Body> {
     let is_stream = responses.is_stream();
     let first = match is_stream && !ignored.is_empty() {
         true => tokio::time::timeout(HEAD_DELAY_MAX, responses.next()).await.ok(),
         false => Some(responses.next().await),
     };
+    let mut length = None;
     let body = match first {
         Some(Some(Err(status))) => return errors.response(&status, is_stream),
         Some(None) => return Response::new(Body::Empty),
-        Some(Some(Ok(all))) if responses.has_ended() && has_length(&all) => Body::from_bytes(all),
-        Some(Some(Ok(first))) => responses.into_body(Some(first), errors),
+        Some(Some(Ok(all))) if responses.has_ended() => Body::from_bytes(all),
+        Some(Some(Ok(first))) if is_stream => responses.into_body(Some(first), errors),
+        Some(Some(Ok(first))) => {
+            length = match responses.count_rest().await {
+                Ok(rest) => Some(first.len() + rest),
+                Err(status) => return errors.response(&status, false),
+            };
+            responses.into_body(Some(first), errors)
+        }
         None => responses.into_body(None, errors),
     };
     let mut response = Response::new(body);
+    response.headers_mut().extend(length.map(|length| (header::CONTENT_LENGTH, length.into())));
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(JSON));
     response.headers_mut().insert("grpc-metadata-content-type", HeaderValue::from_static("application/grpc"));
     response

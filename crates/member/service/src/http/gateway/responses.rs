@@ -2,7 +2,6 @@
 
 use std::future::poll_fn;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
 use bytes::Bytes;
 use engine::status::{Code, Status};
@@ -17,15 +16,11 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::errors::ErrorFormat;
 
-/// Length of the JSON that is written without yielding, and of a chunk of a response that is split.
+/// Length of the JSON that is written without yielding, and of a chunk of a unary response.
 const STEP_BYTES: usize = 128 * 1024;
-/// A unary response with more protobuf is split. gRPC's clients refuse a longer message by default.
-const WHOLE_BYTES_MAX: usize = 4 << 20;
-/// Time for which a unary response waits for memory before it is split.
-const MEMORY_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// The JSON of a call. Each message is one chunk, as in Go, because clients parse each chunk on its own. Only a unary
-/// response is split, if it is very long or memory is short.
+/// The JSON of a call. Each message of a stream is one chunk, as in Go, because clients parse each chunk on its own. A long
+/// unary response is split.
 pub struct Responses {
     /// `Err` holds the error of a call without messages. `Ok(None)` follows the end.
     grpc: Result<Option<Body>, Status>,
@@ -34,8 +29,8 @@ pub struct Responses {
     converter: json::Responses,
     out: Vec<u8>,
     account: Account,
-    /// The memory for `out`, once a message has turned out to be long. A unary response that gets none is split.
-    memory: Option<MaybeDone<BoxFuture<'static, Option<Reservation>>>>,
+    /// The memory for `out`, once the message of a stream has turned out to be long.
+    memory: Option<MaybeDone<BoxFuture<'static, Reservation>>>,
     /// The place of a stream in `--max-concurrent-streams`. `None` for a unary call.
     stream: Option<OwnedSemaphorePermit>,
     /// Returns an error that ends the stream early.
@@ -79,6 +74,25 @@ impl Responses {
         poll_fn(|cx| self.poll_next(cx)).await
     }
 
+    /// Counts the bytes of a unary response that have not been returned yet, by converting a copy of it.
+    pub fn count_rest(&self) -> impl Future<Output = Result<usize, Status>> + use<> {
+        let mut rest = if let Ok(Some(grpc)) = &self.grpc { grpc.fork() } else { Body::Empty };
+        let mut counter = self.converter.counter();
+        async move {
+            loop {
+                match counter.count(STEP_BYTES).map_err(conversion_error)? {
+                    Progress::NeedsInput => match poll_fn(|cx| rest.poll_chunk(cx)).await {
+                        Chunk::Data(bytes) => counter.push(bytes),
+                        Chunk::Status(Err(status)) => return Err(status),
+                        Chunk::Status(Ok(())) | Chunk::End => return Ok(counter.total_bytes()),
+                    },
+                    Progress::Paused => tokio::task::yield_now().await,
+                    Progress::Complete => return Ok(counter.total_bytes()),
+                }
+            }
+        }
+    }
+
     /// Returns a body that consists of `first` and all further chunks.
     pub fn into_body(self, first: Option<Bytes>, errors: ErrorFormat) -> Body {
         Body::Stream(Box::new(JsonBody { first, responses: self, errors, last_chunk_bytes: 0 }))
@@ -113,8 +127,7 @@ impl Responses {
         }
         let len_max = self.out.len() + STEP_BYTES;
         loop {
-            let progress = self.converter.write(&mut self.out, len_max);
-            match progress.map_err(|error| Status::new(Code::Internal, error.to_string()))? {
+            match self.converter.write(&mut self.out, len_max).map_err(conversion_error)? {
                 Progress::NeedsInput => match ready!(grpc.poll_chunk(cx)) {
                     Chunk::Data(bytes) => {
                         self.unary_bytes = self.unary_bytes.saturating_sub(bytes.len());
@@ -126,9 +139,7 @@ impl Responses {
                     Chunk::Status(Err(status)) => return Poll::Ready(Err(status)),
                     Chunk::Status(Ok(())) | Chunk::End => return Poll::Ready(Ok(None)),
                 },
-                Progress::Paused if matches!(self.memory, Some(MaybeDone::Done(None))) => {
-                    return Poll::Ready(Ok(Some(std::mem::take(&mut self.out).into())));
-                }
+                Progress::Paused if !is_stream => {}
                 Progress::Paused => {
                     if self.memory.is_none() {
                         self.memory = Some(maybe_done(self.reserve()));
@@ -141,24 +152,21 @@ impl Responses {
             }
             let chunk = std::mem::take(&mut self.out);
             return Poll::Ready(Ok(Some(match self.memory.take() {
-                Some(MaybeDone::Done(Some(memory))) => memory.attach_to(chunk),
+                Some(MaybeDone::Done(memory)) => memory.attach_to(chunk),
                 _ => chunk.into(),
             })));
         }
     }
 
     /// Reserves the memory for the whole JSON of a long message.
-    fn reserve(&self) -> BoxFuture<'static, Option<Reservation>> {
+    fn reserve(&self) -> BoxFuture<'static, Reservation> {
         let (account, bytes) = (self.account.clone(), self.converter.expected_bytes(self.out.len()));
-        let reserve = async move { account.reserve(Stage::Conversion, bytes).await };
-        if self.is_stream() {
-            reserve.map(Some).boxed()
-        } else if self.converter.left_bytes() <= WHOLE_BYTES_MAX {
-            tokio::time::timeout(MEMORY_WAIT_MAX, reserve).map(Result::ok).boxed()
-        } else {
-            std::future::ready(None).boxed()
-        }
+        async move { account.reserve(Stage::Conversion, bytes).await }.boxed()
     }
+}
+
+fn conversion_error(error: json::Error) -> Status {
+    Status::new(Code::Internal, error.to_string())
 }
 
 /// The body of a response whose head is sent. An error becomes its last line. In a unary response, that line follows an

@@ -116,6 +116,7 @@ async fn run(
     let writer = Mutex::new(Writer {
         socket: socket.clone(),
         unwritten: Bytes::new().chain(Bytes::new()),
+        is_in_message: false,
         is_closed: false,
     });
     // The library only reads. A pong that it wrote could land within a frame of `writer`.
@@ -156,7 +157,8 @@ async fn run(
                 Err(status) => return Some(status),
             };
             memory.set(line.len());
-            writer.lock().await.send(text_frame(line)).await.ok()?;
+            let is_last = responses.is_stream() || responses.has_ended();
+            writer.lock().await.send_text(line, is_last).await.ok()?;
             memory.set(0);
         }
     };
@@ -169,7 +171,7 @@ async fn run(
     let close = async {
         let mut writer = writer.lock().await;
         if let Some(status) = error {
-            writer.send(text_frame(ErrorFormat::of(&member).line(&status).into())).await?;
+            writer.send_text(ErrorFormat::of(&member).line(&status).into(), true).await?;
         }
         writer.send(Frame::close(None)).await
     };
@@ -177,21 +179,25 @@ async fn run(
     let _ = tokio::time::timeout(member.request_timeout(), close).await;
 }
 
-/// Returns a line of JSON as one frame, as in Go. Clients such as Vitastor's parse each frame on its own.
-fn text_frame(mut line: Bytes) -> Frame {
-    line.truncate(line.trim_ascii_end().len());
-    Frame::message(line, OpCode::Data(Data::Text), true)
-}
-
 /// Writes frames without a copy. The library's buffer would keep the size of the longest one.
 struct Writer {
     socket: ReadAhead,
     /// The head and the payload of the last frame. If its write was canceled, the next one completes it.
     unwritten: Chain<Bytes, Bytes>,
+    /// Whether the last frame of text has not ended its message.
+    is_in_message: bool,
     is_closed: bool,
 }
 
 impl Writer {
+    /// Sends JSON as one frame, as Go does: clients such as Vitastor's parse each frame of a watch on its own.
+    async fn send_text(&mut self, mut json: Bytes, ends_message: bool) -> Result<(), Error> {
+        json.truncate(json.trim_ascii_end().len());
+        let continues = std::mem::replace(&mut self.is_in_message, !ends_message);
+        let kind = if continues { Data::Continue } else { Data::Text };
+        self.send(Frame::message(json, OpCode::Data(kind), ends_message)).await
+    }
+
     async fn send(&mut self, frame: Frame) -> Result<(), Error> {
         self.socket.write_all_buf(&mut self.unwritten).await?;
         if self.is_closed {
