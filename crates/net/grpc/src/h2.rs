@@ -486,7 +486,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
                 return;
             };
             last_len = bytes.len();
-            self.connection.send_data(stream, bytes);
+            match body.has_more() {
+                true => self.connection.send_part(stream, bytes),
+                false => self.connection.send_data(stream, bytes),
+            }
         }
         open.unread_bytes = last_len + body.buffered_bytes();
         self.unread_bytes += open.unread_bytes;

@@ -18,6 +18,10 @@ pub struct MessageEnds {
 impl MessageEnds {
     /// Sends the next chunk of a stream. A chunk may begin and end anywhere.
     pub fn send(&mut self, connection: &mut Connection, stream: StreamId, mut chunk: Bytes) {
+        if chunk.len() < self.bytes_left {
+            self.bytes_left -= chunk.len();
+            return connection.send_part(stream, chunk);
+        }
         if let Some((head, rest)) = self.complete_held(&mut chunk) {
             connection.send_joined(stream, head, rest);
         }

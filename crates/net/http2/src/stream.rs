@@ -12,7 +12,12 @@ pub type StreamId = u32;
 #[derive(Debug)]
 pub(crate) enum Part {
     /// Two buffers that are framed as one. The first is usually empty.
-    Data(Bytes, Bytes),
+    Data {
+        head: Bytes,
+        bytes: Bytes,
+        /// Whether an end that fills no frame waits for the next part.
+        has_more: bool,
+    },
     /// A header block that ends the stream.
     Trailers(Bytes),
 }
@@ -51,6 +56,8 @@ pub(crate) struct Stream {
     /// Remaining bytes of the body if the request has a content length.
     pub content_left: Option<u64>,
     pub waiting: VecDeque<Part>,
+    /// The end of the last part, which begins the next frame. It is empty while parts are `waiting`.
+    pub tail: Bytes,
     /// The stream is in the connection's send queue.
     pub is_queued: bool,
     /// The stream waits for its own window.
@@ -60,6 +67,11 @@ pub(crate) struct Stream {
 impl Stream {
     pub fn new(receive_window: i64) -> Stream {
         Stream { receive_window, ..Stream::default() }
+    }
+
+    /// Returns whether all data has been written.
+    pub fn is_flushed(&self) -> bool {
+        self.waiting.is_empty() && self.tail.is_empty()
     }
 
     /// Counts a received part of the body; `end` marks the last one. Returns false if the body does not match its

@@ -29,7 +29,7 @@ impl Connection {
         let len = bytes.len();
         let window = (self.send_window_initial + stream.send_credit).min(self.send_window);
         // Fast path for short data.
-        if stream.waiting.is_empty()
+        if stream.is_flushed()
             && (1..=PAYLOAD_MAX).contains(&len)
             && len as i64 <= window
             && self.output.len() < self.output_max
@@ -38,13 +38,19 @@ impl Connection {
             self.send_window -= len as i64;
             put_data(&mut self.output, id, &[], bytes);
         } else {
-            self.enqueue(id, Part::Data(Bytes::new(), bytes));
+            self.send_joined(id, Bytes::new(), bytes);
         }
+    }
+
+    /// Like [`Connection::send_data`] for data that the caller continues at once. An end that fills no frame waits for that.
+    /// As a frame of its own it would divide the window for good if the client refills that after each frame.
+    pub fn send_part(&mut self, id: StreamId, bytes: Bytes) {
+        self.enqueue(id, Part::Data { head: Bytes::new(), bytes, has_more: true });
     }
 
     /// Like [`Connection::send_data`] for `head` followed by `bytes`, without a copy of `bytes`.
     pub fn send_joined(&mut self, id: StreamId, head: Bytes, bytes: Bytes) {
-        self.enqueue(id, Part::Data(head, bytes));
+        self.enqueue(id, Part::Data { head, bytes, has_more: false });
     }
 
     /// Like [`Connection::send_data`], but begins a frame at each piece. `piece_len` gets what follows the last piece,
@@ -59,7 +65,7 @@ impl Connection {
             return Bytes::new();
         };
         let window = (self.send_window_initial + stream.send_credit).min(self.send_window);
-        let is_ready = stream.waiting.is_empty() && self.output.len() < self.output_max;
+        let is_ready = stream.is_flushed() && self.output.len() < self.output_max;
 
         // Fast path for the events of many watchers: short pieces are copied, without a reference count for each.
         let mut copied = 0;
@@ -93,18 +99,24 @@ impl Connection {
     pub fn send_trailers(&mut self, id: StreamId, block: Bytes) {
         match self.streams.get(&id) {
             Some(stream) if stream.local_closed => {}
-            Some(stream) if stream.waiting.is_empty() => self.finish(id, &block),
+            Some(stream) if stream.is_flushed() => self.finish(id, &block),
             Some(_) => self.enqueue(id, Part::Trailers(block)),
             None => {}
         }
     }
 
-    fn enqueue(&mut self, id: StreamId, part: Part) {
-        if let Some(stream) = self.streams.get_mut(&id).filter(|stream| !stream.local_closed) {
-            stream.waiting.push_back(part);
-            if stream.waiting.len() == 1 {
-                self.flush(id);
-            }
+    fn enqueue(&mut self, id: StreamId, mut part: Part) {
+        let Some(stream) = self.streams.get_mut(&id).filter(|stream| !stream.local_closed) else { return };
+        let was_drained = stream.waiting.is_empty();
+        let tail = std::mem::take(&mut stream.tail);
+        match &mut part {
+            _ if tail.is_empty() => {}
+            Part::Data { head, .. } if head.is_empty() => *head = tail,
+            _ => stream.waiting.push_back(Part::Data { head: Bytes::new(), bytes: tail, has_more: false }),
+        }
+        stream.waiting.push_back(part);
+        if was_drained {
+            self.flush(id);
         }
     }
 
@@ -126,13 +138,17 @@ impl Connection {
     /// Writes queued data of a stream as far as the windows permit.
     fn flush(&mut self, id: StreamId) {
         let Some(stream) = self.streams.get_mut(&id) else { return };
-        while let Some(part) = stream.waiting.front_mut() {
+        loop {
+            let is_last = stream.waiting.len() == 1;
+            let Some(part) = stream.waiting.front_mut() else { return };
             match part {
-                Part::Data(head, bytes) => {
+                Part::Data { head, bytes, has_more } => {
                     let own_window = self.send_window_initial + stream.send_credit;
                     let window = own_window.min(self.send_window);
                     let left = head.len() + bytes.len();
-                    if left == 0 {
+                    if left == 0 || (*has_more && is_last && left < PAYLOAD_MAX) {
+                        // A reference would keep the whole part alive.
+                        stream.tail = [&head[..], &bytes[..]].concat().into();
                         stream.waiting.pop_front();
                         continue;
                     }

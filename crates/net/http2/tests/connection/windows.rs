@@ -360,6 +360,22 @@ fn pieces_begin_their_frames_and_respect_the_windows() {
 }
 
 #[test]
+fn parts_of_a_long_body_fill_their_frames() {
+    let mut client = Client::new(LIMITS);
+    client.send(&request(1));
+    client.server.send_headers(1, &[0x88]);
+    for (byte, len) in [(1, 5), (2, 20_000), (3, 100), (4, 13_000)] {
+        client.server.send_part(1, vec![byte; len].into());
+        assert!(client.server.is_drained(1));
+    }
+    client.server.send_trailers(1, Vec::new().into());
+    let frames = client.frames().into_iter().filter(|frame| frame.kind == DATA);
+    let payloads = Vec::from_iter(frames.map(|frame| frame.payload.to_vec()));
+    assert_eq!(Vec::from_iter(payloads.iter().map(Vec::len)), [16_384, 16_384, 337, 0]);
+    assert!(payloads.concat() == [vec![1; 5], vec![2; 20_000], vec![3; 100], vec![4; 13_000]].concat());
+}
+
+#[test]
 fn joined_buffers_share_their_frames() {
     let mut client = Client::new(LIMITS);
     client.send(&request(1));
