@@ -40,12 +40,13 @@ impl Backend {
         let active = Arc::new(WriteBuffer::default());
         let view = View { committed: db.snapshot(), sealed: None, active: active.clone() };
         let defragmentation = db.defragment_request();
-        let size = view.committed.size().into();
+        let (size, charged_size) = (view.committed.size().into(), view.committed.size().into());
         Ok(Backend {
             active,
             current: Arc::new(CurrentView {
                 view: RwLock::new(Arc::new(view)),
                 size,
+                charged_size,
                 readers: Mutex::new(db.readers()),
                 revocable: Registry::default(),
             }),
@@ -175,6 +176,7 @@ impl Backend {
         let mut db = self.db.lock();
         let view = other.current.view.read().clone();
         self.current.size.store(other.size(), Release);
+        self.current.charged_size.store(other.charged_size(), Release);
         *self.current.readers.lock() = other.current.readers.lock().clone();
         self.active = view.active.clone();
         *self.current.view.write() = view;
@@ -233,6 +235,11 @@ impl Backend {
     /// Returns the size in bytes of the committed file up to its high-water mark.
     pub fn size(&self) -> u64 {
         self.current.size.load(Acquire)
+    }
+
+    /// See [`Reader::charged_size`].
+    pub fn charged_size(&self) -> u64 {
+        self.current.charged_size.load(Acquire)
     }
 
     /// Returns [`Backend::size`] without the pages that are not part of the committed state.
@@ -303,7 +310,9 @@ impl Committer {
     /// Publishes a new committed state and removes `done`, the write buffer that was committed, from the view. A write
     /// buffer that was sealed during a commit of only a defragmentation step remains for the next commit.
     fn publish(&self, committed: Arc<Snapshot>, done: Option<&Arc<WriteBuffer>>) {
+        let lent_bytes = committed.lent * u64::from(committed.meta.page_size);
         self.current.size.store(committed.size(), Release);
+        self.current.charged_size.store(committed.size() - lent_bytes, Release);
         let mut current = self.current.view.write();
         let is_done = |buffer: &Arc<WriteBuffer>| done.is_some_and(|done| Arc::ptr_eq(done, buffer));
         let sealed = current.sealed.clone().filter(|buffer| !is_done(buffer));
@@ -341,6 +350,26 @@ mod tests {
         drop((backend, reader, committer));
         assert_eq!(value(&open("/other").read()).unwrap(), "newer");
         assert_eq!(value(&before).unwrap(), "old");
+    }
+
+    #[test]
+    fn growth_for_a_long_reader_is_not_charged_until_it_is_used() {
+        let disk = Arc::new(disk::MemDisk::new(0));
+        let mut backend = Backend::open(disk, Path::new("/db"), Options::default()).unwrap();
+        let write = |backend: &mut Backend, keys: std::ops::Range<u8>| {
+            for key in keys {
+                backend.put(Bucket::Key, vec![key].into(), vec![key; 100_000].into());
+                backend.commit().unwrap();
+            }
+        };
+        write(&mut backend, 0..40);
+        let (reader, before) = (backend.read(), backend.size());
+        write(&mut backend, 0..40);
+        assert!(backend.size() > before + 3_000_000);
+        assert!(backend.charged_size() < before + 1_000_000);
+        drop(reader);
+        write(&mut backend, 40..100);
+        assert!(backend.size() - backend.charged_size() < 1_000_000);
     }
 
     #[test]

@@ -31,6 +31,8 @@ pub(crate) struct CurrentView {
     pub(crate) view: RwLock<Arc<View>>,
     /// Size of the committed file, readable without a lock.
     pub(crate) size: AtomicU64,
+    /// See [`Reader::charged_size`].
+    pub(crate) charged_size: AtomicU64,
     pub(crate) readers: Mutex<Readers>,
     pub(crate) revocable: Registry,
 }
@@ -64,11 +66,12 @@ impl Reader {
     }
 
     fn from_file(committed: Arc<Snapshot>) -> Reader {
-        let size = committed.size().into();
+        let (size, charged_size) = (committed.size().into(), committed.size().into());
         let view = Arc::new(View { committed, sealed: None, active: Arc::default() });
         let current = CurrentView {
             view: RwLock::new(view),
             size,
+            charged_size,
             readers: Mutex::default(),
             revocable: Registry::default(),
         };
@@ -85,6 +88,12 @@ impl Reader {
     /// Returns the current [`ReadTx::size`] without starting a transaction.
     pub fn size(&self) -> u64 {
         self.current.size.load(Acquire)
+    }
+
+    /// Returns the size that counts against the quota. It leaves out the unused pages by which a long reader, such as a
+    /// snapshot, has made the file grow.
+    pub fn charged_size(&self) -> u64 {
+        self.current.charged_size.load(Acquire)
     }
 
     /// Returns the size of all pages written or freed since the state of `source`, which limits the file space that
@@ -231,8 +240,7 @@ impl ReadTx {
         self.view.committed.advise_dont_need();
     }
 
-    /// Returns the size in bytes of the committed file up to its high-water mark. Reported by the Status RPC and
-    /// compared with the quota.
+    /// Returns the size in bytes of the committed file up to its high-water mark. Reported by the Status RPC.
     pub fn size(&self) -> u64 {
         self.view.committed.size()
     }

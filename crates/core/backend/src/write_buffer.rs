@@ -41,6 +41,7 @@ pub(crate) struct WriteBuffer {
     others: RwLock<[BTreeMap<Bytes, Option<Bytes>>; Bucket::ALL.len()]>,
     ops: AtomicUsize,
     bytes: AtomicUsize,
+    batched_bytes: AtomicUsize,
     scanned_bytes: AtomicUsize,
     prune_cost: AtomicUsize,
 }
@@ -220,6 +221,7 @@ impl WriteBuffer {
     pub(crate) fn put_many(&self, records: Arc<dyn Records>) {
         self.ops.fetch_add(records.count(), Ordering::Relaxed);
         self.bytes.fetch_add(records.bytes(), Ordering::Relaxed);
+        self.batched_bytes.fetch_add(records.bytes(), Ordering::Relaxed);
         self.revisions.write().put_many(records);
     }
 
@@ -299,6 +301,23 @@ impl WriteBuffer {
     /// Returns the size of the keys and values of all puts and deletes.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes.load(Ordering::Relaxed)
+    }
+
+    /// Returns the part of [`WriteBuffer::bytes`] that is kept in a compact form.
+    pub(crate) fn batched_bytes(&self) -> usize {
+        self.batched_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Calls `consume` with the puts of the bucket `key` that no delete removes, in key order.
+    pub(crate) fn with_kept_puts<T>(&self, consume: impl FnOnce(&mut dyn Iterator<Item = Record>) -> T) -> T {
+        let revisions = self.revisions.read();
+        let puts = revisions.range(b"", None).map(Record::from);
+        consume(&mut puts.filter(|(key, _)| !revisions.deletes.contains(key)))
+    }
+
+    /// Calls `visit` with the deletes of the bucket `key` in key order.
+    pub(crate) fn for_each_delete<E>(&self, visit: impl FnMut(&Bytes) -> Result<(), E>) -> Result<(), E> {
+        self.revisions.read().deletes.iter().try_for_each(visit)
     }
 
     /// Calls `visit` with all changes of a bucket in key order. In the bucket `key`, all puts come before the deletes.

@@ -15,7 +15,8 @@ const FILE: &str = "/db";
 const COMMITS: u64 = 14;
 
 fn open(disk: &MemDisk) -> Result<Backend, Error> {
-    let opts = Options { page_size: 1024, growth_bytes: 8192, map_min_bytes: 1 << 20, ..Options::default() };
+    let sizes = Options { page_size: 1024, growth_bytes: 8192, map_min_bytes: 1 << 20, ..Options::default() };
+    let opts = Options { streamed_bytes_min: 1, ..sizes };
     Backend::open(Arc::new(disk.clone()), Path::new(FILE), opts)
 }
 
@@ -23,12 +24,18 @@ fn key(n: u64) -> Bytes {
     Bytes::copy_from_slice(&n.to_be_bytes())
 }
 
-/// Makes the changes of commit `n`: ascending keys, a counter, a member, and deletes of older keys.
+/// Makes the changes of commit `n`: ascending keys, a counter, a member, and deletes of older keys. Each third commit has a
+/// batch, and so writes its leaves early.
 fn change(backend: &mut Backend, n: u64) {
     let mut random = Rng::with_seed(n);
     for at in 0..20 + random.u64(..40) {
         let len = random.u64(..if at == 7 { 5000 } else { 200 }) as usize;
         backend.put(Bucket::Key, key(n * 1000 + at), Bytes::from(vec![n as u8; len]));
+    }
+    if n % 3 == 1 {
+        let records = (100..200).map(|at| (key(n * 1000 + at), Bytes::from(vec![at as u8; 40])));
+        backend.put_many(Arc::new(crate::model::Batch(records.collect())));
+        backend.delete(Bucket::Key, &key(n * 1000 + 150));
     }
     if n > 2 {
         (0..60).for_each(|at| backend.delete(Bucket::Key, &key((n - 2) * 1000 + at)));

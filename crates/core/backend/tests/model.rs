@@ -19,7 +19,34 @@ const FILE: &str = "/db";
 
 fn options(random: &mut Rng) -> Options {
     let page_size = [1024, 4096, 16384][random.usize(..3)];
-    Options { page_size, growth_bytes: 65536, map_min_bytes: 65536, ..Options::default() }
+    Options {
+        page_size,
+        growth_bytes: 65536,
+        map_min_bytes: 65536,
+        streamed_bytes_min: 1,
+        ..Options::default()
+    }
+}
+
+/// Records in ascending order.
+pub struct Batch(pub Vec<(Bytes, Bytes)>);
+
+impl backend::Records for Batch {
+    fn count(&self) -> usize {
+        self.0.len()
+    }
+
+    fn bytes(&self) -> usize {
+        self.0.iter().map(|(key, value)| key.len() + value.len()).sum()
+    }
+
+    fn key(&self, nth: usize) -> Bytes {
+        self.0[nth].0.clone()
+    }
+
+    fn record(&self, nth: usize) -> (Bytes, Bytes) {
+        self.0[nth].clone()
+    }
 }
 
 fn records(read: &ReadTx, bucket: Bucket) -> Vec<(Vec<u8>, Vec<u8>)> {
@@ -68,12 +95,23 @@ impl Run {
         vec![self.random.u8(..); len as usize]
     }
 
-    fn put_revision(&mut self) {
+    fn next_record(&mut self) -> (Vec<u8>, Vec<u8>) {
         self.revision += 1 + self.random.u64(..3);
         let mut key = self.revision.to_be_bytes().to_vec();
         key.extend_from_slice(b"_\0\0\0\0\0\0\0\0");
-        let value = self.value();
-        self.put(Bucket::Key, key, value);
+        (key, self.value())
+    }
+
+    /// Now and then it puts a batch, whose commit writes its leaves early.
+    fn put_revision(&mut self) {
+        if self.random.u32(..100) > 0 {
+            let (key, value) = self.next_record();
+            return self.put(Bucket::Key, key, value);
+        }
+        let records = Vec::from_iter((0..self.random.usize(1..80)).map(|_| self.next_record()));
+        self.model.extend(records.iter().cloned().map(|(key, value)| ((Bucket::Key, key), value)));
+        let records = records.into_iter().map(|(key, value)| (key.into(), value.into()));
+        self.backend.put_many(Arc::new(Batch(records.collect())));
     }
 
     fn put(&mut self, bucket: Bucket, key: Vec<u8>, value: Vec<u8>) {

@@ -133,6 +133,8 @@ pub(crate) fn backend_options() -> backend::Options {
         page_size: 1024,
         growth_bytes: 32 << 10,
         map_min_bytes: 256 << 10,
+        // Each delete of eight keys or more.
+        streamed_bytes_min: 1,
         ..backend::Options::default()
     }
 }

@@ -7,6 +7,7 @@ use std::io::IoSlice;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use disk::{Disk, File, Lock, Map, Open, StableBorrows};
 
 use super::check::{PageSet, used_pages};
@@ -16,11 +17,12 @@ use super::disk_space::{DiskSpace, WriteSize};
 use super::fingerprint;
 use super::freelist::{Extent, Freelist};
 use super::meta::Meta;
+use super::node::Appendix;
 use super::outline::{Keeper, Outline, OutlineOptions, OutlineUse, Stamp};
-use super::page::{FREELIST, Header, LEAF};
+use super::page::{FREELIST, Header, LEAF, PageId};
 use super::residency::ReleaseCycle;
 use super::snapshot::{Pages, Readers, Root, Snapshot};
-use super::tx::{NewPage, Phase, Tx, TxOutput};
+use super::tx::{NewPage, Phase, Tx, TxOutput, new_item};
 use crate::error::Error;
 use crate::schema::Bucket;
 use crate::write_buffer::WriteBuffer;
@@ -37,6 +39,8 @@ const TRUNCATE_BYTES_MAX: u64 = 4 << 20;
 const REPACK_FREE_BYTES_MIN: u64 = 64 << 20;
 /// Maximum number of pages in one vectored write.
 const RUN_PAGES: usize = 1024;
+/// A reader that is older than this many commits is a long one, such as a snapshot. Others end while a commit runs.
+const SHORT_READER_COMMITS: u64 = 2;
 
 /// Options of a backend.
 #[derive(Clone, Debug)]
@@ -49,6 +53,9 @@ pub struct Options {
     pub map_min_bytes: u64,
     /// A defragmentation adds no checksums if they could make the file larger than this.
     pub quota_bytes: u64,
+    /// A commit with this many bytes of [`crate::Records`] writes its leaves while it creates them. They would take eight times
+    /// as much memory.
+    pub streamed_bytes_min: usize,
     /// Disables all syncs (`--unsafe-no-fsync`).
     pub unsafe_no_sync: bool,
     /// Opens an existing file with a shared lock. Commits fail.
@@ -68,6 +75,7 @@ impl Default for Options {
             growth_bytes: 16 << 20,
             map_min_bytes: 256 << 20,
             quota_bytes: u64::MAX,
+            streamed_bytes_min: 4 << 20,
             unsafe_no_sync: false,
             read_only: false,
             check_order: true,
@@ -194,11 +202,15 @@ impl Db {
     ) -> Result<Arc<Snapshot>, Error> {
         self.outline.loaded = None;
         let repacks = buffer.prune_cost() == 0 || self.space.free_bytes() >= REPACK_FREE_BYTES_MIN;
+        let appended_from = self.streamed_from(buffer);
         let change = |tx: &mut Tx<'_>| {
             tx.repacks = repacks;
             Bucket::ALL.into_iter().try_for_each(|bucket| {
                 if tx.base.root(bucket).is_none() {
                     tx.bucket(bucket);
+                }
+                if bucket == Bucket::Key && appended_from.is_some() {
+                    return buffer.for_each_delete(|key| tx.delete(bucket, key));
                 }
                 buffer.for_each_change(bucket, |key, value| match value {
                     Some(value) => tx.put(bucket, key.clone(), value.clone()),
@@ -207,7 +219,56 @@ impl Db {
             })
         };
         self.release_cycle.count(buffer.scanned_bytes() as u64);
-        self.commit(Some(&change), phase_done)
+        let Some(from) = appended_from.clone() else { return self.commit(Some(&change), phase_done) };
+        let part_bytes = (self.opts.streamed_bytes_min / 8).max(2 * self.snapshot.pages.page_size());
+        buffer.with_kept_puts(|puts| {
+            let items = &mut puts.map(|(key, value)| new_item(key, value));
+            self.commit_streamed(&change, Appendix { from, items, part_bytes }, phase_done)
+        })
+    }
+
+    /// Returns the first key that `buffer` puts into the bucket `key`, if those puts are many and follow all stored records.
+    fn streamed_from(&self, buffer: &WriteBuffer) -> Option<Bytes> {
+        let is_large = buffer.batched_bytes() >= self.opts.streamed_bytes_min;
+        let first = is_large.then(|| buffer.lowest(Bucket::Key))??;
+        self.snapshot.range(Bucket::Key, &first, None).next().is_none().then_some(first)
+    }
+
+    /// Commits `change` and `appendix`, whose leaves go to free pages as soon as they are complete. As in any commit, nothing
+    /// refers to them before the meta page does. This cannot be rolled back, so it takes no step of a defragmentation.
+    fn commit_streamed(
+        &mut self,
+        change: Change<'_>,
+        appendix: Appendix<'_>,
+        phase_done: &mut dyn FnMut(Phase),
+    ) -> Result<Arc<Snapshot>, Error> {
+        self.begin_commit()?;
+        // The outline is made from the pages in memory. Later commits build a new one.
+        self.outline.give_up(&self.snapshot);
+        let (base, mut freelist) = (self.snapshot(), std::mem::take(&mut self.freelist));
+        let pending_before = freelist.pending_pages();
+        let mut write_early = |pages: &[NewPage], hwm| self.write_pages(pages, hwm).map(drop);
+        let mut tx = Tx::new(base, &mut freelist);
+        tx.early_writer = Some(&mut write_early);
+        change(&mut tx)?;
+        phase_done(Phase::Change);
+        let output = tx.finish(Some(appendix), phase_done)?;
+        self.freelist = freelist;
+
+        output.assert_invariants(&self.snapshot.meta, &self.freelist);
+        self.write_file(&output, None)?;
+        phase_done(Phase::Write);
+        self.advance(&output, pending_before)?;
+        self.poisoned = false;
+        Ok(self.snapshot())
+    }
+
+    fn begin_commit(&mut self) -> Result<(), Error> {
+        if std::mem::replace(&mut self.poisoned, true) {
+            return Err(Error::Poisoned);
+        }
+        // Pages are released only between transactions. A rollback reverts every free since the last release.
+        self.freelist.release(&self.readers.pinned())
     }
 
     /// Commits a defragmentation step. Returns `None` if no defragmentation is running.
@@ -224,11 +285,7 @@ impl Db {
         change: Option<Change<'_>>,
         phase_done: &mut dyn FnMut(Phase),
     ) -> Result<Arc<Snapshot>, Error> {
-        if std::mem::replace(&mut self.poisoned, true) {
-            return Err(Error::Poisoned);
-        }
-        // Pages are released only between transactions. A rollback reverts every free since the last release.
-        self.freelist.release(&self.readers.pinned())?;
+        self.begin_commit()?;
         let txid = self.snapshot.meta.txid;
         debug_assert!(self.readers.pinned().contains(&txid), "the committed state is not pinned");
         if self.defragment_request.is_running() {
@@ -246,7 +303,7 @@ impl Db {
             let mut tx = Tx::new(self.snapshot.clone(), &mut self.freelist);
             change(&mut tx)?;
             phase_done(Phase::Change);
-            let output = tx.finish(phase_done)?;
+            let output = tx.finish(None, phase_done)?;
             self.write(&output)?;
             phase_done(Phase::Write);
             self.advance(&output, pending_before)?;
@@ -301,7 +358,7 @@ impl Db {
         // `finish` may raise the high-water mark again, which would hide the pages that a rollback must restore.
         let truncated = Extent { start: tx.hwm, pages: hwm - tx.hwm };
         phase_done(Phase::Change);
-        let output = tx.finish(phase_done)?;
+        let output = tx.finish(None, phase_done)?;
 
         let written_bytes = (output.page_count() + 1) * page_size;
         let added_bytes = output.meta.hwm.saturating_sub(hwm) * page_size;
@@ -338,17 +395,28 @@ impl Db {
         debug_assert!(meta.hwm * u64::from(meta.page_size) <= self.file_len);
         self.extend_map(meta.hwm * u64::from(meta.page_size))?;
         let pages = Pages::new(self.map.clone(), &meta, &self.readers);
-        let changed = output.page_count() + self.freelist.pending_pages() - pending_before;
+        let changed =
+            output.page_count() + output.early_pages + self.freelist.pending_pages() - pending_before;
         let (turnover, unused) = (self.snapshot.turnover + changed, self.freelist.unused_pages());
         let coverage = self.snapshot.coverage.after(&self.snapshot.pages, output);
         let mut snapshot = Snapshot::new(pages, meta, self.file.clone(), unused, turnover, coverage)?;
         snapshot.pending = self.freelist.pending_pages();
+        snapshot.lent = self.lent_pages(meta.hwm).min(unused);
         self.snapshot = Arc::new(snapshot);
         self.release_cycle.count(changed * u64::from(meta.page_size));
         for range in self.release_cycle.advance(self.snapshot.size()) {
             self.map.advise_dont_need(range);
         }
         Ok(())
+    }
+
+    /// Returns [`Snapshot::lent`] for the next state, which has this high-water mark.
+    fn lent_pages(&self, hwm: PageId) -> u64 {
+        let base = &self.snapshot;
+        let is_long = |reader| reader + SHORT_READER_COMMITS < base.meta.txid;
+        let is_held = self.freelist.oldest_pinning_reader().is_some_and(is_long);
+        let grown = if is_held { hwm.saturating_sub(base.meta.hwm) } else { 0 };
+        (base.lent + grown).saturating_sub(base.meta.hwm.saturating_sub(hwm))
     }
 
     /// Writes a finished transaction to the outline and the file. Returns whether the file was extended.
@@ -377,12 +445,29 @@ impl Db {
         output @ TxOutput { pages, meta, .. }: &TxOutput,
         stamp: Option<Stamp>,
     ) -> Result<bool, Error> {
+        let grows = self.write_pages(pages, meta.hwm)?;
+        // Without this sync, the meta page could reach the disk first. After a crash, it would refer to unwritten pages.
+        if !pages.is_empty() {
+            self.sync("sync the pages of the bolt file")?;
+        }
+        let mut image = meta.page(meta.slot());
+        if let Some(stamp) = stamp {
+            stamp.write(&*self.file, &mut image);
+        }
+        fingerprint::write(&self.snapshot.pages, output, &mut image);
+        self.write_meta(meta.slot(), &image)?;
+        Ok(grows)
+    }
+
+    /// Writes pages of the next transaction without a sync. Returns whether the file was extended to `hwm`.
+    fn write_pages(&mut self, pages: &[NewPage], hwm: PageId) -> Result<bool, Error> {
         if self.has_stray_meta {
             // After a crash, the stray meta page would refer to pages that this transaction overwrites.
-            self.write_meta(meta.slot(), &Meta { txid: meta.txid, ..self.snapshot.meta }.page(meta.slot()))?;
+            let unchanged = Meta { txid: self.snapshot.meta.txid + 1, ..self.snapshot.meta };
+            self.write_meta(unchanged.slot(), &unchanged.page(unchanged.slot()))?;
         }
-        let page_size = u64::from(meta.page_size);
-        let needed = meta.hwm * page_size;
+        let page_size = u64::from(self.snapshot.meta.page_size);
+        let needed = hwm * page_size;
         let grows = needed > self.file_len;
         if grows {
             let ample = needed + page_size + self.opts.growth_bytes;
@@ -400,16 +485,6 @@ impl Db {
                 .write_vectored_at(&slices, offset)
                 .map_err(Error::disk("write pages of the bolt file"))?;
         }
-        // Without this sync, the meta page could reach the disk first. After a crash, it would refer to unwritten pages.
-        if !pages.is_empty() {
-            self.sync("sync the pages of the bolt file")?;
-        }
-        let mut image = meta.page(meta.slot());
-        if let Some(stamp) = stamp {
-            stamp.write(&*self.file, &mut image);
-        }
-        fingerprint::write(&self.snapshot.pages, output, &mut image);
-        self.write_meta(meta.slot(), &image)?;
         Ok(grows)
     }
 
@@ -601,8 +676,6 @@ mod tests {
     }
 
     use crate::bolt::meta::NO_FREELIST;
-    use crate::bolt::page::PageId;
-    use bytes::Bytes;
     use disk::MemDisk;
 
     const PATH: &str = "/db";

@@ -94,6 +94,12 @@ struct Node {
 pub(crate) trait PageStore {
     /// Writes an image of one or more pages. Sets the page number in its header and returns it.
     fn write(&mut self, image: Vec<u8>) -> Result<PageId, Error>;
+    /// Returns a mark for [`PageStore::flush_since`].
+    fn mark(&self) -> usize;
+
+    /// Lets the images that were written since `mark` leave memory.
+    fn flush_since(&mut self, mark: usize) -> Result<(), Error>;
+
     /// Returns the number of pages in the largest gap, if so many pages are free that the file should not grow.
     fn gap_to_fill(&self) -> Option<usize>;
     /// Returns whether a leaf with much padding is packed with its neighbour, which is then written too.
@@ -102,6 +108,14 @@ pub(crate) trait PageStore {
     fn adds_checksums(&self) -> bool;
     /// Frees pages that are no longer part of the tree.
     fn free(&mut self, extent: Extent);
+}
+
+/// Records that follow all others of their bucket. They are converted to leaves part by part.
+pub(crate) struct Appendix<'a> {
+    /// The first record has this key or a later one.
+    pub(crate) from: Bytes,
+    pub(crate) items: &'a mut dyn Iterator<Item = Result<LeafItem, Error>>,
+    pub(crate) part_bytes: usize,
 }
 
 impl Node {
@@ -396,13 +410,19 @@ impl Tree {
             }
             return Ok(Some(Spilled::Inline(leaf_image(items, Cover::None, None)?)));
         }
-        let mut spill = Spill { page_size, fill: self.fill, store };
-        let mut written = spill.node(*root)?;
-        while written.len() > 1 {
-            written = spill.branches(&written)?;
-        }
-        let root = written.pop().ok_or(Error::damaged(0, "tree has no root"))?;
-        Ok(Some(Spilled::Page(root.page)))
+        Spill { page_size, fill: self.fill, store }.tree(*root, None).map(Some)
+    }
+
+    /// Like [`Tree::spill`], and adds `appendix` to the last leaf.
+    pub(crate) fn spill_with(
+        mut self,
+        appendix: Appendix<'_>,
+        pages: &Pages,
+        store: &mut dyn PageStore,
+    ) -> Result<Spilled, Error> {
+        self.load_path(pages, &appendix.from)?;
+        let TreeRoot::Node(root) = self.root else { return Err(Error::damaged(0, "node is not loaded")) };
+        Spill { page_size: pages.page_size(), fill: self.fill, store }.tree(*root, Some(appendix))
     }
 }
 
@@ -537,25 +557,72 @@ struct Spill<'a> {
 }
 
 impl Spill<'_> {
-    /// Writes a subtree. Returns the pages for its parent.
-    fn node(&mut self, node: Node) -> Result<Vec<WrittenPage>, Error> {
+    fn tree(&mut self, root: Node, appendix: Option<Appendix<'_>>) -> Result<Spilled, Error> {
+        let mut written = self.node(root, appendix)?;
+        while written.len() > 1 {
+            written = self.branches(&written)?;
+        }
+        Ok(Spilled::Page(written.pop().ok_or(Error::damaged(0, "tree has no root"))?.page))
+    }
+
+    /// Writes a subtree, whose last leaf gets `appendix`. Returns the pages for its parent.
+    fn node(&mut self, node: Node, mut appendix: Option<Appendix<'_>>) -> Result<Vec<WrittenPage>, Error> {
         if let Some(origin) = node.origin {
             self.store.free(origin);
         }
         match node.items {
-            Items::Leaf(items) => self.leaves(&items),
+            Items::Leaf(items) => match appendix {
+                Some(appendix) => self.last_leaves(items, appendix),
+                None => self.leaves(&items),
+            },
             Items::Branch(items) => {
-                let mut children = Vec::with_capacity(items.len());
-                for item in items {
+                let count = items.len();
+                let mut children = Vec::with_capacity(count);
+                for (nth, item) in items.into_iter().enumerate() {
                     match item.child {
                         Child::Page(page) => children.push(WrittenPage { key: item.key, page }),
                         // The key in the branch may be stale after inserts and deletes. The written pages bring their own.
-                        Child::Loaded(child) => children.extend(self.node(*child)?),
+                        Child::Loaded(child) => {
+                            children.extend(self.node(*child, appendix.take_if(|_| nth + 1 == count))?);
+                        }
                     }
+                }
+                if appendix.is_some() {
+                    return Err(Error::damaged(0, "the last key of a branch is beyond all records"));
                 }
                 self.branches(&children)
             }
         }
+    }
+
+    /// Writes `items` and `appendix`. Only the last part stays in memory, since the fingerprints need the last leaf.
+    fn last_leaves(
+        &mut self,
+        mut items: Vec<LeafItem>,
+        appendix: Appendix<'_>,
+    ) -> Result<Vec<WrittenPage>, Error> {
+        let (mut written, mut bytes) = (Vec::new(), 0);
+        for item in appendix.items {
+            if bytes > appendix.part_bytes {
+                let mark = self.store.mark();
+                // A key shares its memory with its value.
+                let detach =
+                    |leaf: WrittenPage| WrittenPage { key: Bytes::copy_from_slice(&leaf.key), ..leaf };
+                written.extend(self.leaves(&items)?.into_iter().map(detach));
+                self.store.flush_since(mark)?;
+                items.clear();
+                bytes = 0;
+            }
+            let item = item?;
+            debug_assert!(
+                items.last().is_none_or(|last| last.key < item.key),
+                "the appendix is out of order"
+            );
+            bytes += leaf_size(&item);
+            items.push(item);
+        }
+        written.extend(self.leaves(&items)?);
+        Ok(written)
     }
 
     fn leaves(&mut self, items: &[LeafItem]) -> Result<Vec<WrittenPage>, Error> {

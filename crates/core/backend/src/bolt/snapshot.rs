@@ -292,6 +292,8 @@ pub struct Snapshot {
     pub(crate) unused: u64,
     /// Number of those that readers may still access.
     pub(crate) pending: u64,
+    /// Number of the unused pages by which the file has grown while a long reader held others.
+    pub(crate) lent: u64,
     /// Number of pages written or freed by commits since the file was opened.
     pub(crate) turnover: u64,
 }
@@ -321,7 +323,7 @@ impl Snapshot {
                 }
             };
         }
-        Ok(Snapshot { pages, meta, file, coverage, roots, unused, pending: 0, turnover })
+        Ok(Snapshot { pages, meta, file, coverage, roots, unused, pending: 0, lent: 0, turnover })
     }
 
     pub(crate) fn root(&self, bucket: Bucket) -> Option<&Root> {

@@ -8,7 +8,7 @@ use super::checksum;
 use super::freelist::{Extent, Freelist, slack};
 use super::image::LeafItem;
 use super::meta::{Meta, NO_FREELIST};
-use super::node::{Fill, PageStore, Spilled, Tree};
+use super::node::{Appendix, Fill, PageStore, Spilled, Tree};
 use super::page::{BUCKET, BUCKET_HEADER, PageId, bucket_header};
 use super::snapshot::{Root, Snapshot};
 use crate::error::Error;
@@ -22,6 +22,9 @@ const VALUE_MAX: usize = (1 << 31) - 2;
 /// Number and image of a page to write. The image may span several pages.
 pub(super) type NewPage = (PageId, Vec<u8>);
 
+/// Writes pages to the file before their transaction ends. They are in file order, and below the given high-water mark.
+pub(super) type EarlyWriter<'a> = &'a mut dyn FnMut(&[NewPage], PageId) -> Result<(), Error>;
+
 pub(super) struct Tx<'a> {
     pub(super) base: Arc<Snapshot>,
     pub(super) freelist: &'a mut Freelist,
@@ -31,6 +34,9 @@ pub(super) struct Tx<'a> {
     pub(super) repacks: bool,
     /// See [`PageStore::adds_checksums`].
     pub(super) adds_checksums: bool,
+    /// Without it, all pages stay in memory, so that the transaction can be rolled back.
+    pub(super) early_writer: Option<EarlyWriter<'a>>,
+    early_pages: u64,
     txid: u64,
     pub(super) hwm: PageId,
     out: Vec<NewPage>,
@@ -57,6 +63,8 @@ pub enum Phase {
 pub(super) struct TxOutput {
     /// In file order.
     pub(super) pages: Vec<NewPage>,
+    /// Number of further pages, which are already in the file.
+    pub(super) early_pages: u64,
     /// First page of each node that is no longer part of the tree.
     pub(super) freed: Vec<PageId>,
     /// Number of pages that are not part of the new tree.
@@ -102,6 +110,8 @@ impl<'a> Tx<'a> {
             is_relocating: false,
             repacks: true,
             adds_checksums: true,
+            early_writer: None,
+            early_pages: 0,
             txid,
             hwm,
             out: Vec::new(),
@@ -120,14 +130,12 @@ impl<'a> Tx<'a> {
     }
 
     pub(super) fn put(&mut self, bucket: Bucket, key: Bytes, value: Bytes) -> Result<(), Error> {
-        if key.is_empty() || key.len() > KEY_BYTES_MAX || value.len() > VALUE_MAX {
-            return Err(Error::BadSize);
-        }
+        let mut item = new_item(key, value)?;
         self.yields.consume(1);
         let base = self.base.clone();
         // A new record gets its checksum even if old ones do not.
-        let checksum = (!self.adds_checksums).then(|| checksum::of_record(&key, &value));
-        self.bucket(bucket).put(&base.pages, LeafItem { flags: 0, key, value, checksum })
+        item.checksum = (!self.adds_checksums).then(|| checksum::of_record(&item.key, &item.value));
+        self.bucket(bucket).put(&base.pages, item)
     }
 
     pub(super) fn delete(&mut self, bucket: Bucket, key: &[u8]) -> Result<(), Error> {
@@ -141,8 +149,15 @@ impl<'a> Tx<'a> {
         self.hwm = self.freelist.truncate(self.hwm);
     }
 
-    /// Converts the changes to pages and a meta page.
-    pub(super) fn finish(mut self, phase_done: &mut dyn FnMut(Phase)) -> Result<TxOutput, Error> {
+    /// Converts the changes to pages and a meta page. `appendix` is for the bucket `key`.
+    pub(super) fn finish(
+        mut self,
+        mut appendix: Option<Appendix<'_>>,
+        phase_done: &mut dyn FnMut(Phase),
+    ) -> Result<TxOutput, Error> {
+        if appendix.is_some() {
+            self.bucket(Bucket::Key);
+        }
         let base = self.base.clone();
         let page_size = base.pages.page_size();
         let mut root = Tree::stored(Root::Page(base.meta.root), Fill::Half);
@@ -160,7 +175,11 @@ impl<'a> Tx<'a> {
         phase_done(Phase::Rebalance);
         for bucket in Bucket::BY_NAME {
             let Some(tree) = self.buckets[bucket.slot()].take() else { continue };
-            let Some(spilled) = tree.spill(page_size, true, &mut self)? else { continue };
+            let spilled = match appendix.take_if(|_| bucket == Bucket::Key) {
+                Some(appendix) => Some(tree.spill_with(appendix, &base.pages, &mut self)?),
+                None => tree.spill(page_size, true, &mut self)?,
+            };
+            let Some(spilled) = spilled else { continue };
             if let (Spilled::Page(new), Some(Root::Page(old))) = (&spilled, base.root(bucket))
                 && new == old
             {
@@ -181,7 +200,8 @@ impl<'a> Tx<'a> {
         let meta = Meta { root, freelist: NO_FREELIST, hwm: self.hwm, txid: self.txid, ..base.meta };
         phase_done(Phase::Spill);
         self.out.sort_unstable_by_key(|(id, _)| *id);
-        Ok(TxOutput { pages: self.out, freed: self.freed, unused_pages: self.freelist.unused_pages(), meta })
+        let (early_pages, unused_pages) = (self.early_pages, self.freelist.unused_pages());
+        Ok(TxOutput { pages: self.out, early_pages, freed: self.freed, unused_pages, meta })
     }
 
     /// Returns the value of a bucket element. Keeps the sequence of the bucket.
@@ -204,6 +224,14 @@ impl<'a> Tx<'a> {
     }
 }
 
+/// Returns a record for a leaf, if its sizes fit the format.
+pub(super) fn new_item(key: Bytes, value: Bytes) -> Result<LeafItem, Error> {
+    if key.is_empty() || key.len() > KEY_BYTES_MAX || value.len() > VALUE_MAX {
+        return Err(Error::BadSize);
+    }
+    Ok(LeafItem { flags: 0, key, value, checksum: None })
+}
+
 impl PageStore for Tx<'_> {
     fn write(&mut self, mut image: Vec<u8>) -> Result<PageId, Error> {
         let pages = (image.len() / self.base.pages.page_size()) as u64;
@@ -217,6 +245,21 @@ impl PageStore for Tx<'_> {
         image[..8].copy_from_slice(&id.to_le_bytes());
         self.out.push((id, image));
         Ok(id)
+    }
+
+    fn mark(&self) -> usize {
+        self.out.len()
+    }
+
+    fn flush_since(&mut self, mark: usize) -> Result<(), Error> {
+        let Some(write) = &mut self.early_writer else { return Ok(()) };
+        let mut pages = self.out.split_off(mark);
+        pages.sort_unstable_by_key(|(id, _)| *id);
+        for (id, image) in &pages {
+            assert!(*id >= 2 && self.freelist.extent_at(*id).is_none(), "page {id} is not the commit's own");
+            self.early_pages += (image.len() / self.base.pages.page_size()) as u64;
+        }
+        write(&pages, self.hwm)
     }
 
     fn gap_to_fill(&self) -> Option<usize> {
