@@ -44,9 +44,18 @@ impl Deletes {
         (0..self.len()).map(|nth| self.keys.get(nth))
     }
 
+    /// Returns the first and the last key of a list that is not empty.
+    pub fn ends(&self) -> [&[u8]; 2] {
+        [0, self.len() - 1].map(|nth| self.keys.get(nth))
+    }
+
     /// Returns the events for watchers.
     pub fn events(&self) -> impl Iterator<Item = Event> {
-        self.all().map(|delete| delete.event(self.first.main))
+        (0..self.len()).map(|nth| self.event(nth))
+    }
+
+    pub fn event(&self, nth: usize) -> Event {
+        self.delete(nth).event(self.first.main)
     }
 
     pub fn all(&self) -> impl Iterator<Item = record::Delete> {

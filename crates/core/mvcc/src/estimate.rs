@@ -2,6 +2,7 @@
 //! fail takes none.
 
 use std::ops::ControlFlow;
+use std::sync::atomic::Ordering;
 
 use crate::key_index::KeyMeta;
 use crate::select::{self, Sink};
@@ -40,6 +41,11 @@ impl KvReader {
         walked.map_or(0, |_| sum.bytes)
     }
 
+    /// Returns [`KvReader::tombstone_bytes`] for all keys, at once.
+    pub fn future_tombstone_bytes(&self) -> u64 {
+        self.shared.tombstone_bytes.load(Ordering::Relaxed)
+    }
+
     fn measure(&self, query: &RangeQuery, counts_records: bool) -> Result<usize, Error> {
         let view = self.view(query.revision)?;
         let left = select::limit_of(query).unwrap_or(usize::MAX);
@@ -50,14 +56,19 @@ impl KvReader {
     }
 }
 
+/// Estimates the share of the pages that the tombstone of a key takes.
+pub(crate) fn tombstone_bytes(key_len: usize) -> u64 {
+    let bytes = key_len as u64 + TOMBSTONE_BYTES;
+    bytes + bytes / 16 + bytes * bytes.min(LONG_RECORD_BYTES) / LONG_RECORD_BYTES
+}
+
 struct Tombstones {
     bytes: u64,
 }
 
 impl Sink for Tombstones {
     fn on_key(&mut self, key: &[u8], _: KeyMeta, _: Option<i64>) -> ControlFlow<()> {
-        let bytes = key.len() as u64 + TOMBSTONE_BYTES;
-        self.bytes += bytes + bytes / 16 + bytes * bytes.min(LONG_RECORD_BYTES) / LONG_RECORD_BYTES;
+        self.bytes += tombstone_bytes(key.len());
         ControlFlow::Continue(())
     }
 }

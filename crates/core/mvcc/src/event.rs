@@ -82,6 +82,34 @@ impl EventBatch {
         self.puts().map(|event| event.record.len()).sum()
     }
 
+    /// Estimates the memory that the large deletes of a contiguous range take when they are sent to a watcher.
+    pub(crate) fn deletes_memory_bytes(&self, contains: impl Fn(&[u8]) -> bool) -> usize {
+        let within = self.deletes.iter().filter(|(_, deletes)| deletes.ends().into_iter().all(&contains));
+        within.map(|(_, deletes)| watched_bytes(deletes.len(), deletes.keys_bytes())).sum()
+    }
+
+    /// Returns a batch that has only the `wanted` keys of the large deletes, unless they take more than `bytes_max`.
+    pub(crate) fn select_deletes(
+        &self,
+        wanted: impl Fn(&[u8]) -> bool,
+        bytes_max: usize,
+    ) -> Option<EventBatch> {
+        let (mut selected, mut from, mut bytes) = (Vec::new(), 0, 0);
+        for (pos, deletes) in &self.deletes {
+            selected.extend_from_slice(&self.events[from..*pos]);
+            from = *pos;
+            for (nth, key) in deletes.keys().enumerate().filter(|(_, key)| wanted(key)) {
+                bytes += watched_bytes(1, key.len());
+                selected.push(deletes.event(nth));
+            }
+            if bytes > bytes_max {
+                return None;
+            }
+        }
+        selected.extend_from_slice(&self.events[from..]);
+        Some(EventBatch::from_events(self.revision, selected))
+    }
+
     /// Calls `each` with the key of each change.
     pub(crate) fn for_each_key(&self, mut each: impl FnMut(&[u8])) {
         self.walk(
@@ -113,6 +141,11 @@ impl EventBatch {
         }
         on_events(to, &self.events[from..]);
     }
+}
+
+/// Estimates the memory of `count` events without values on their way to a watcher. Lists of them are copied twice.
+pub(crate) fn watched_bytes(count: usize, keys_bytes: usize) -> usize {
+    3 * count * size_of::<Event>() + 2 * keys_bytes
 }
 
 impl Event {

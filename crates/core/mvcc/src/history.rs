@@ -13,6 +13,8 @@ pub(crate) enum History {
     /// The history of a key until its deletion, and the tombstone. A delete does not inspect the earlier history,
     /// because it may delete a million keys at once.
     Deleted(Box<DeletedHistory>),
+    /// Only the tombstone, as after a compaction at the revision of a delete.
+    Tombstone(Revision),
     /// Any other history of a deleted key.
     DeletedFull(Box<KeyIndex>),
 }
@@ -104,7 +106,7 @@ impl History {
 
     /// Creates the history of a key of which only a tombstone is left.
     pub fn from_tombstone(revision: Revision) -> History {
-        History::DeletedFull(Box::new(KeyIndex::restored_tombstone(revision)))
+        History::Tombstone(revision)
     }
 
     /// Whether the key currently exists.
@@ -153,6 +155,7 @@ impl History {
         match self {
             History::Full(full) | History::DeletedFull(full) => full,
             History::Single(single) => Box::new(KeyIndex::restored(single.meta())),
+            History::Tombstone(tombstone) => Box::new(KeyIndex::restored_tombstone(tombstone)),
             History::Deleted(deleted) => {
                 let mut full = deleted.before.into_full();
                 // Succeeds, because the tombstone was newer when it was recorded.
@@ -167,6 +170,7 @@ impl History {
         match self {
             History::Single(single) => (single.main() <= at).then(|| single.meta()),
             History::Deleted(deleted) => deleted.before.get(at).filter(|_| at < deleted.tombstone.main),
+            History::Tombstone(_) => None,
             History::Full(full) | History::DeletedFull(full) => full.get(at),
         }
     }
@@ -176,6 +180,7 @@ impl History {
         match self {
             History::Single(single) => Some(single.modified()),
             History::Deleted(deleted) => Some(deleted.tombstone),
+            History::Tombstone(tombstone) => Some(*tombstone),
             History::Full(full) | History::DeletedFull(full) => full.newest(),
         }
     }
@@ -185,6 +190,7 @@ impl History {
         match self {
             History::Single(single) => single.modified() == revision,
             History::Deleted(deleted) => deleted.tombstone == revision || deleted.before.contains(revision),
+            History::Tombstone(tombstone) => *tombstone == revision,
             History::Full(full) | History::DeletedFull(full) => full.contains(revision),
         }
     }
@@ -194,15 +200,15 @@ impl History {
         match self {
             History::Single(_) => self.keep(at),
             History::Deleted(deleted) if at < deleted.tombstone.main => deleted.before.compact(at),
-            History::Deleted(deleted) if at > deleted.tombstone.main => {
+            History::Deleted(deleted) => {
+                *self = History::Tombstone(deleted.tombstone);
+                self.compact(at)
+            }
+            History::Tombstone(tombstone) if at > tombstone.main => {
                 *self = History::DeletedFull(Box::default());
                 None
             }
-            History::Deleted(deleted) => {
-                let tombstone = deleted.tombstone;
-                *self = History::from_tombstone(tombstone);
-                Some(tombstone)
-            }
+            History::Tombstone(tombstone) => (at == tombstone.main).then_some(*tombstone),
             History::DeletedFull(full) => full.compact(at),
             History::Full(full) => {
                 let kept = full.compact(at);
@@ -219,6 +225,7 @@ impl History {
         match self {
             History::Single(single) => (single.main() <= at).then(|| single.modified()),
             History::Deleted(deleted) => deleted.before.keep(at).filter(|_| at < deleted.tombstone.main),
+            History::Tombstone(_) => None,
             History::Full(full) | History::DeletedFull(full) => full.keep(at),
         }
     }

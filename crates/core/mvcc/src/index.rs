@@ -88,6 +88,14 @@ impl Index {
         Index { slots, splits: 0 }
     }
 
+    /// Returns the length of each existing key.
+    pub fn key_lens(&self) -> impl Iterator<Item = usize> {
+        self.slots.iter_from(0).flat_map(|Slot { block, .. }| {
+            let existing = (0..block.len()).filter(|pos| block.histories().exists(*pos));
+            existing.map(|pos| block.key(pos)).map(|(start, rest)| start.len() + rest.len())
+        })
+    }
+
     /// Passes each existing key that has a lease to `each`, in order.
     pub fn for_each_leased(&self, mut each: impl FnMut(&[u8], i64)) {
         let mut key = Vec::new();

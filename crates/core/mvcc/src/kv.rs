@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use backend::Backend;
 use parking_lot::{Mutex, RwLock};
@@ -27,6 +27,8 @@ pub(crate) struct Shared {
     pub compacted: AtomicI64,
     /// Revision of the newest compaction that has deleted all its records; -1 if none.
     pub finished: AtomicI64,
+    /// See [`KvReader::future_tombstone_bytes`].
+    pub tombstone_bytes: AtomicU64,
     pub hashes: Mutex<StoredHashes>,
     /// The first lost record, or else the first damage that was met, until [`KvReader::take_damage`].
     pub damage: Mutex<Option<Error>>,
@@ -143,6 +145,7 @@ impl Kv {
         if let (Some(ledger), Some(new)) = (&shared.ledger, &new.ledger) {
             ledger.replace(new);
         }
+        shared.tombstone_bytes.store(new.tombstone_bytes.load(Ordering::Relaxed), Ordering::Relaxed);
         shared.finished.store(new.finished_compact_revision(), Ordering::Release);
         shared.current.store(new.current(), Ordering::Release);
         shared.take_damage();

@@ -50,6 +50,7 @@ pub(crate) fn open(backend: &ReadTx, outline: Option<Outline>, rules: &Rules) ->
     let index = Index::new(run::merge(&runs, finished.max(scheduled))?);
     let shared = Shared {
         ledger: Ledger::open(rules, &runs, &index),
+        tombstone_bytes: index.key_lens().map(crate::estimate::tombstone_bytes).sum::<u64>().into(),
         index: RwLock::new(index),
         current: AtomicI64::new(current),
         compacted: AtomicI64::new(if resumes { scheduled } else { finished }),

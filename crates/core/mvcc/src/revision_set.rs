@@ -10,13 +10,18 @@ const GROUP_LEN: i64 = u64::BITS as i64;
 /// A sparse bitmap of revisions.
 #[derive(Debug, Default)]
 pub(crate) struct RevisionSet {
-    /// One bit for each main revision, by group and sub-revision.
+    /// By group and position within it. A word has one of the first sub-revisions of all main revisions of the group, or
+    /// consecutive later sub-revisions of one of them, of which a large delete has millions.
     words: BTreeMap<(i64, i64), u64>,
 }
 
 /// Returns the key of the word of a revision, and the mask of its bit.
 fn locate(revision: Revision) -> ((i64, i64), u64) {
-    ((revision.main.div_euclid(GROUP_LEN), revision.sub), 1 << revision.main.rem_euclid(GROUP_LEN))
+    let (group, nth) = (revision.main.div_euclid(GROUP_LEN), revision.main.rem_euclid(GROUP_LEN));
+    match revision.sub {
+        ..GROUP_LEN => ((group, revision.sub), 1 << nth),
+        sub => ((group, sub - sub % GROUP_LEN + nth), 1 << (sub % GROUP_LEN)),
+    }
 }
 
 impl RevisionSet {
@@ -63,5 +68,15 @@ mod tests {
             assert_eq!(set.contains(revision), is_member(&revision), "{revision}");
         }
         assert_eq!(set.words.len(), 2);
+    }
+
+    #[test]
+    fn changes_of_a_large_revision_share_their_words() {
+        let mut set = RevisionSet::default();
+        (0..6400).step_by(2).for_each(|sub| set.insert(Revision::new(70, sub)));
+        assert_eq!((set.len(), set.words.len()), (3200, 32 + 99));
+        for (main, sub) in (69..72).flat_map(|main| (0..6500).map(move |sub| (main, sub))) {
+            assert_eq!(set.contains(Revision::new(main, sub)), main == 70 && sub < 6400 && sub % 2 == 0);
+        }
     }
 }

@@ -10,6 +10,7 @@ use prost::Message;
 use proto::mvccpb::KeyValue;
 
 use crate::deletes::Deletes;
+use crate::estimate::tombstone_bytes;
 use crate::event::Events;
 use crate::index::{Found, Index, KeyRange, LONG_KEY};
 use crate::key_index::KeyMeta;
@@ -19,7 +20,7 @@ use crate::{Error, Event, EventBatch, EventKind, RangeQuery, RangeResult, Revisi
 
 /// Keys deleted per acquisition of the index lock. Readers are blocked during this time.
 const KEYS_PER_LOCK: usize = 512;
-/// Shorter lists of deletes are converted to records and events immediately.
+/// Shorter lists of deletes are converted to records and events immediately, unless their keys fill a [`Deletes`].
 const BATCH_MIN: usize = 8;
 /// Maximum total length of the keys in a [`Deletes`].
 const BATCH_BYTES_MAX: usize = 64 << 10;
@@ -123,6 +124,9 @@ impl<'a> WriteTxn<'a> {
         if let Some(ledger) = &self.shared.ledger {
             ledger.put(&kv.key, old, revision.main, record_len(create_revision, version) as usize);
         }
+        if old.is_none() {
+            self.shared.tombstone_bytes.fetch_add(tombstone_bytes(kv.key.len()), Ordering::Relaxed);
+        }
         (kv.create_revision, kv.version) = (create_revision, version);
         let (stored_key, stored) = record::encode_stored(&kv, revision);
         self.backend.put(Bucket::Key, stored_key, stored.clone());
@@ -186,9 +190,11 @@ impl<'a> WriteTxn<'a> {
     /// Writes deletes that are already in the index to the backend, and creates their events.
     fn store(&mut self, mut deleting: PendingDeletes) -> DeletedKeys {
         deleting.close();
+        let written_bytes = deleting.done.keys().map(|key| tombstone_bytes(key.len())).sum();
+        self.shared.tombstone_bytes.fetch_sub(written_bytes, Ordering::Relaxed);
         for part in &deleting.done.parts {
             self.changes += part.len();
-            if part.len() < BATCH_MIN {
+            if part.len() < BATCH_MIN && part.keys_bytes() < BATCH_BYTES_MAX {
                 for delete in part.all() {
                     self.backend.put(Bucket::Key, delete.stored_key.clone(), delete.stored.clone());
                     self.events.push(delete.event(self.begin + 1));

@@ -14,6 +14,7 @@ use super::key_search::KeySearch;
 use super::stream::Stream;
 use super::watcher::{Serial, State, Watcher};
 use super::{EventList, Kind, StreamId};
+use crate::event::watched_bytes;
 use crate::read_view::View;
 use crate::sequence::Sequence;
 use crate::{Error, Event, EventKind, KvReader, Revision, record};
@@ -226,7 +227,7 @@ impl WatchHub {
     }
 
     fn try_serve(&mut self, serial: Serial, step: &mut Step) -> Result<bool, Error> {
-        let bytes_max = self.response_bytes_max();
+        let (bytes_max, events_bytes_max) = (self.response_bytes_max(), self.events_bytes_max());
         let Some(watcher) = self.watchers.get_mut(&serial) else { return Ok(true) };
         let State::Lagging { next } = watcher.state else { return Ok(true) };
         let current = step.view.revision();
@@ -243,12 +244,23 @@ impl WatchHub {
             return Ok(true);
         }
         let prev_kv = watcher.options.prev_kv;
+        let read = |only| Window::read(&step.view, next, step.budget, prev_kv, only, events_bytes_max);
+        let mut own_window = None;
         let window = match &mut step.window {
             Some(window) => window,
-            none => none.insert(match self.window.take().filter(|window| window.serves(next, prev_kv)) {
-                Some(window) => window,
-                None => Window::read(&step.view, next, step.budget, prev_kv)?,
-            }),
+            none => match self
+                .window
+                .take()
+                .filter(|kept| kept.serves(next, prev_kv))
+                .map_or_else(|| read(None), Ok)
+            {
+                // A huge delete is read again for each watcher, and takes a step each time.
+                Err(Error::TooLong) => {
+                    step.copied = COPIES_MAX;
+                    own_window.insert(read(Some(&*watcher))?)
+                }
+                window => none.insert(window?),
+            },
         };
         if !window.serves(next, prev_kv) {
             return Ok(false);
@@ -343,16 +355,31 @@ pub(super) struct Window {
 }
 
 impl Window {
-    /// Reads the events from revision `first` on.
-    fn read(view: &View, first: i64, budget: usize, prev_kv: bool) -> Result<Window, Error> {
-        let mut events = Vec::new();
+    /// Reads the events from revision `first` on, or `only` those of a watcher. Fails if the deletes take more than `bytes_max`.
+    fn read(
+        view: &View,
+        first: i64,
+        budget: usize,
+        prev_kv: bool,
+        only: Option<&Watcher>,
+        bytes_max: usize,
+    ) -> Result<Window, Error> {
+        let (mut events, mut deletes_bytes) = (Vec::new(), 0);
         let mut previous_lens = prev_kv.then(Vec::new);
         let mut damaged = Vec::new();
         let last = read_window(view, first, budget, &mut damaged, |event| {
+            if only.is_some_and(|watcher| !(watcher.range.contains(&event.key) && watcher.wants(&event))) {
+                return Ok(0);
+            }
+            // The size of a request bounds the puts of a revision.
+            deletes_bytes += usize::from(event.kind == EventKind::Delete) * watched_bytes(1, event.key.len());
+            if deletes_bytes > bytes_max {
+                return Err(Error::TooLong);
+            }
             let previous_len = if prev_kv { view.prev_len(&event) } else { 0 };
             previous_lens.iter_mut().for_each(|lens| lens.push(previous_len));
             events.push(event);
-            previous_len
+            Ok(previous_len)
         })?;
 
         // Outboxes do not count unused capacity.
@@ -450,7 +477,7 @@ fn read_window(
     first: i64,
     budget: usize,
     damaged: &mut Vec<(Event, Error)>,
-    mut each: impl FnMut(Event) -> usize,
+    mut each: impl FnMut(Event) -> Result<usize, Error>,
 ) -> Result<i64, Error> {
     let current = view.revision();
     let bound = |revision: i64| Revision::new(revision, 0).to_bytes();
@@ -485,7 +512,7 @@ fn read_window(
 
         let event = event_of(stored, value)?;
         match damage {
-            None => size += each(event),
+            None => size += each(event)?,
             Some(error) => {
                 view.shared.note(&error);
                 damaged.push((event, error));

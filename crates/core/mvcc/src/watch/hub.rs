@@ -35,11 +35,13 @@ const BURST_FACTOR: usize = 16;
 const HITS_MAX: usize = 512 * 1024;
 /// A longer list of events counts against the budget of all streams until it is read.
 pub const LONG_LIST_BYTES: usize = 1 << 20;
+/// The events of one revision may always take this much memory.
+const EVENTS_BYTES_MIN: usize = 16 << 20;
 /// The buffer for hits is only kept for reuse if it has at most this many elements.
 const HITS_KEPT_MAX: usize = 64 * 1024;
 
 /// The reason for canceling a watcher whose next response does not fit into the memory.
-pub const TOO_LONG: &str = "rpc error: code = ResourceExhausted desc = etcdserver: the previous values of one revision are too long; read the keys again and watch from there, or raise the memory limit of the member";
+pub const TOO_LONG: &str = "rpc error: code = ResourceExhausted desc = etcdserver: the events or previous values of one revision are too long; read the keys again and watch from there, or raise the memory limit of the member";
 
 /// All watchers of a member.
 #[derive(Debug)]
@@ -170,6 +172,11 @@ impl WatchHub {
     /// Returns the limit on the previous records in one response.
     pub(super) fn response_bytes_max(&self) -> usize {
         self.outboxes_bytes.saturating_mul(2)
+    }
+
+    /// Returns the limit on the memory for the events of one revision, without their values.
+    pub(super) fn events_bytes_max(&self) -> usize {
+        self.response_bytes_max().max(EVENTS_BYTES_MIN)
     }
 
     /// Returns the newest revision distributed.
@@ -355,6 +362,9 @@ impl WatchHub {
             self.report_missed(batch.revision);
             return Ok(());
         }
+        if batch.deletes_memory_bytes(|_| true) > self.events_bytes_max() {
+            return self.notify_of_watched(batch, reader);
+        }
         self.revision = batch.revision;
         let mut hits = std::mem::take(&mut self.hits);
         debug_assert!(hits.is_empty(), "hits of an earlier batch would select the wrong events");
@@ -377,6 +387,36 @@ impl WatchHub {
             self.hits = hits;
         }
         self.answer_progress_requests();
+        Ok(())
+    }
+
+    /// Cancels the watchers of too many keys of a huge delete, and creates only the events of the others. If those are too
+    /// many as well, each watcher reads its own from the store.
+    #[cold]
+    fn notify_of_watched(&mut self, batch: &EventBatch, reader: &KvReader) -> Result<(), Error> {
+        let bytes_max = self.events_bytes_max();
+        let gets_deletes = |watcher: &Watcher| {
+            !watcher.options.no_delete
+                && matches!(watcher.state, State::Synced { from } if from <= batch.revision)
+        };
+        let too_wide = self.watchers.iter().filter(|(_, watcher)| {
+            gets_deletes(watcher) && batch.deletes_memory_bytes(|key| watcher.range.contains(key)) > bytes_max
+        });
+        let mut too_wide = Vec::from_iter(too_wide.map(|(serial, _)| *serial));
+        too_wide.sort_unstable();
+        for serial in too_wide {
+            self.cancel_unreadable(serial, Error::TooLong, &reader.shared)?;
+        }
+
+        let is_watched = |key: &[u8]| {
+            let mut is_watched = false;
+            self.ranges.visit(key, |serial| is_watched |= gets_deletes(&self.watchers[&serial]));
+            is_watched
+        };
+        match batch.select_deletes(is_watched, bytes_max) {
+            Some(watched) => return self.notify(&Arc::new(watched), reader),
+            None => self.report_missed(batch.revision),
+        }
         Ok(())
     }
 

@@ -242,3 +242,16 @@ fn deleted_keys_are_empty_only_if_no_key_was_deleted() {
     assert!(!txn.delete_range("a".into(), Bytes::new()).unwrap().is_empty());
     txn.finish().unwrap();
 }
+
+#[test]
+fn future_tombstones_are_those_of_all_existing_keys() {
+    let size = Size { keys: 2000, bytes: 30 };
+    let mut store = filled_store(size);
+    assert_eq!(store.reader().future_tombstone_bytes(), 2000 * 81);
+    change(&mut store, size, by_range);
+    let walked = store.reader().tombstone_bytes(&RangeQuery::range("\0", "\0"));
+    assert_eq!((store.reader().future_tombstone_bytes(), walked), (61 * 81, 61 * 81));
+    store.backend.commit().unwrap();
+    let reopened = mvcc::Kv::open(&mut store.backend).unwrap();
+    assert_eq!(reopened.reader(&store.backend).future_tombstone_bytes(), walked);
+}

@@ -119,3 +119,33 @@ fn bursts_outlast_a_compaction_beside_idle_streams_as_far_as_the_budget_goes() {
     (0..100).for_each(|_| w.put("k", &"v".repeat(50_000)));
     assert_eq!(w.hub.stats().lagging, 1);
 }
+
+/// The 50,000 events would take more than the 16 MiB that one revision may always take.
+#[test]
+#[cfg_attr(miri, ignore = "takes minutes")]
+fn huge_delete_cancels_only_the_watcher_whose_events_cannot_fit() {
+    for is_late in [false, true] {
+        let mut w = WatchedStore::new();
+        w.put_many(50_000);
+        w.hub = WatchHub::new(2).with_outboxes_bytes(1000);
+        let add_watchers = |w: &mut WatchedStore| {
+            w.add(WatchSpec { key: "k00010".into(), end: "k00020".into(), ..from(3) }).unwrap();
+            w.add(from(3)).unwrap();
+            w.add(WatchSpec { no_delete: true, ..from(3) }).unwrap();
+        };
+        if !is_late {
+            add_watchers(&mut w);
+        }
+        let batch = w.store.delete_range("k", "l").unwrap();
+        w.notify(&batch);
+        if is_late {
+            add_watchers(&mut w);
+        }
+        w.catch_up();
+        let outputs = w.poll();
+        assert_eq!(event_counts(&outputs), [10]);
+        let too_long = Kind::Revoked(mvcc::watch::TOO_LONG.into());
+        let canceled = outputs.iter().filter(|output| output.kind == too_long);
+        assert_eq!(Vec::from_iter(canceled.map(|output| output.watch_id)), [1]);
+    }
+}
