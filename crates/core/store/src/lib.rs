@@ -46,7 +46,7 @@ pub use member::{ConfChangeContext, ConfState, Downgrade, Member, Members, membe
 pub use nested::{DecodeTxnError, decode_txn, report_stalls_to};
 pub use options::{HashPassword, Options, TokenKind};
 pub use outcome::{
-    ConfChangeOutcome, Entry, LeaseChange, MemberChange, Outcome, Reads, Response, TokenChange,
+    ConfChangeOutcome, Entry, LeaseChange, MemberChange, Outcome, Reads, Response, RevokedKeys, TokenChange,
 };
 pub use reader::{FinishedCompaction, StoreReader};
 pub use request::DecodedEntry;

@@ -112,7 +112,7 @@ pub enum Response {
     /// LeaseGrant.
     LeaseGrant(pb::LeaseGrantResponse),
     /// LeaseRevoke, with the keys that were deleted.
-    LeaseRevoke(pb::LeaseRevokeResponse, Vec<bytes::Bytes>),
+    LeaseRevoke(pb::LeaseRevokeResponse, RevokedKeys),
     /// LeaseCheckpoint (internal).
     LeaseCheckpoint(pb::LeaseCheckpointResponse),
     /// Alarm.
@@ -231,4 +231,18 @@ pub enum MemberChange {
     },
     /// The peer URLs of a member have changed.
     Updated(Member),
+}
+
+/// The keys that the end of a lease has deleted.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct RevokedKeys {
+    /// Their number.
+    pub count: usize,
+    /// All of them in order. If they have more than [`RevokedKeys::SAMPLE_BYTES`], only that many and the last one.
+    pub sample: Vec<Bytes>,
+}
+
+impl RevokedKeys {
+    /// See [`RevokedKeys::sample`].
+    pub const SAMPLE_BYTES: usize = 64 << 10;
 }

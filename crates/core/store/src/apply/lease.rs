@@ -1,10 +1,11 @@
 //! Lease requests.
 
+use bytes::Bytes;
 use proto::etcdserverpb as pb;
 
 use super::{header, kv_error};
 use crate::lease::TTL_MAX;
-use crate::{ApplyError, LeaseChange, Outcome, Response, Store, Version};
+use crate::{ApplyError, LeaseChange, Outcome, Response, RevokedKeys, Store, Version};
 
 impl Store {
     pub(super) fn lease_grant(
@@ -32,15 +33,22 @@ impl Store {
 
     /// Deletes the lease and its attached keys in one transaction.
     pub(super) fn lease_revoke(&mut self, id: i64, outcome: &mut Outcome) -> Result<Response, ApplyError> {
-        let keys: Vec<_> = {
-            let leases = self.shared.leases.lock();
-            if leases.get(id).is_none() {
-                return Err(ApplyError::LeaseNotFound);
-            }
-            leases.keys_after(id, None).collect()
-        };
+        if self.shared.leases.lock().get(id).is_none() {
+            return Err(ApplyError::LeaseNotFound);
+        }
         let mut txn = self.kv.begin(&mut self.backend);
-        txn.delete_keys(&keys).map_err(kv_error)?;
+        let (mut keys, mut last) = (RevokedKeys::default(), None);
+        loop {
+            let part = first_part(self.shared.leases.lock().keys_after(id, last.as_ref()));
+            let Some(end) = part.last() else { break };
+            last = Some(end.clone());
+            txn.delete_keys(&part).map_err(kv_error)?;
+            keys.count += part.len();
+            if keys.sample.is_empty() {
+                keys.sample = part;
+            }
+        }
+        keys.sample.extend(last.filter(|_| keys.count > keys.sample.len()));
         outcome.events = txn.finish();
         self.shared.leases.lock().remove(id, &mut self.backend);
         outcome.leases.push(LeaseChange::Revoked { id });
@@ -67,4 +75,16 @@ impl Store {
         drop(leases);
         Response::LeaseCheckpoint(pb::LeaseCheckpointResponse { header: self.header() })
     }
+}
+
+/// Returns as many keys as are copied at a time. A lease may have millions.
+fn first_part(mut keys: impl Iterator<Item = Bytes>) -> Vec<Bytes> {
+    let (mut part, mut bytes) = (Vec::new(), 0);
+    while bytes <= RevokedKeys::SAMPLE_BYTES
+        && let Some(key) = keys.next()
+    {
+        bytes += key.len();
+        part.push(key);
+    }
+    part
 }

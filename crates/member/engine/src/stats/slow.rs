@@ -52,7 +52,7 @@ impl Stats {
             Some(Ok(Response::Put(put))) => Ok(format!("size:{}", put.encoded_len())),
             Some(Ok(Response::DeleteRange(delete))) => Ok(delete.summary()),
             Some(Ok(Response::Txn(txn))) => Ok(txn.summary()),
-            Some(Ok(Response::LeaseRevoke(_, keys))) => Ok(format!("deleted:{}", keys.len())),
+            Some(Ok(Response::LeaseRevoke(_, keys))) => Ok(format!("deleted:{}", keys.count)),
             Some(Err(error)) => Err(error.to_string()),
             _ => Ok(String::new()),
         };

@@ -11,8 +11,8 @@ use proto::grpc::health::v1 as health;
 use proto::v3electionpb as election;
 use proto::v3lockpb as lock;
 
-/// Limit on the size of the list of a lease's keys in a record.
-const LEASE_KEYS_BYTES_MAX: usize = 64 << 10;
+/// Limit on the size of the list of a lease's keys in a record. With more, the record has their range.
+const LEASE_KEYS_BYTES_MAX: usize = store::RevokedKeys::SAMPLE_BYTES;
 
 /// A request that can be recorded. The method table only accepts handlers for such requests.
 pub trait Describe {

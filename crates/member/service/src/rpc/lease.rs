@@ -46,8 +46,8 @@ pub async fn revoke(call: Call, request: pb::LeaseRevokeRequest) -> Result<pb::L
     }
     match revoked? {
         Response::LeaseRevoke(mut response, keys) => {
-            call.audited.set_deleted_keys(&keys);
-            call.meter.count_keys(keys.len() as u64);
+            call.audited.set_deleted_keys(&keys.sample);
+            call.meter.count_keys(keys.count as u64);
             call.member.fill_header(&mut response.header);
             Ok(response)
         }
