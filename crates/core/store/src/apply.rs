@@ -193,7 +193,7 @@ impl Store {
             Kind::LeaseGrant(_) => quota::lease_grant_cost(),
             _ => return true,
         };
-        Quota::new(self.options.quota_bytes).has_space(|| self.backend.size(), cost_bytes)
+        Quota::new(self.options.quota_bytes).has_space(|| self.backend.charged_size(), cost_bytes)
     }
 
     fn dispatch(&mut self, ctx: &ApplyContext<'_>, outcome: &mut Outcome) -> Result<Response, ApplyError> {

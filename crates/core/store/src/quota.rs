@@ -22,6 +22,8 @@ pub struct Quota {
     pub configured_bytes: Option<u64>,
     /// The largest database that the volumes of a quorum hold, or `None` if that is unknown.
     pub volume_limit_bytes: Option<u64>,
+    /// The space that the tombstones of all existing keys will take. A lease can end at any time, and nobody can refuse that.
+    pub tombstone_bytes: u64,
 }
 
 impl Quota {
@@ -31,12 +33,24 @@ impl Quota {
             0 => Some(QUOTA_DEFAULT_BYTES),
             bytes => u64::try_from(bytes).ok(),
         };
-        Quota { configured_bytes, volume_limit_bytes: None }
+        Quota { configured_bytes, volume_limit_bytes: None, tombstone_bytes: 0 }
+    }
+
+    /// Returns the quota of an empty database on the same volumes.
+    #[must_use]
+    pub fn without_keys(self) -> Quota {
+        Quota { tombstone_bytes: 0, ..self }
+    }
+
+    /// Returns the part of the volumes' limit that puts may fill. Half of the room for deletes is left for writes in progress.
+    pub(crate) fn usable_bytes(self) -> Option<u64> {
+        let limit = self.volume_limit_bytes?;
+        Some(limit.saturating_sub(self.tombstone_bytes.saturating_sub(delete_room_bytes(limit) / 2)))
     }
 
     /// Returns the quota in force, unless it is disabled.
     pub fn limit(self) -> Option<u64> {
-        Some(self.configured_bytes?.min(self.volume_limit_bytes.unwrap_or(u64::MAX)))
+        Some(self.configured_bytes?.min(self.usable_bytes().unwrap_or(u64::MAX)))
     }
 
     /// Returns whether the volumes hold less than the configured quota.
@@ -58,7 +72,9 @@ impl Quota {
 
     /// Returns how many bytes of writes a member may have in progress. Each member can exceed the quota by that much.
     pub fn window_bytes_max(self) -> u64 {
-        let Some((quota, limit)) = self.limit().zip(self.volume_limit_bytes) else { return u64::MAX };
+        let Some((quota, limit)) = self.without_keys().limit().zip(self.volume_limit_bytes) else {
+            return u64::MAX;
+        };
         segment_bytes(limit) / 2 + (limit - quota) / 16
     }
 
@@ -67,9 +83,14 @@ impl Quota {
         let Some(limit) = self.configured_bytes.and(self.volume_limit_bytes) else { return u64::MAX };
         // A delete is written faster than old segments are purged.
         let old_log_bytes = (limit.saturating_sub(size_bytes) / 2).min(OLD_LOG_BYTES);
-        let file_bytes_max = limit - old_log_bytes + 4 * segment_bytes(limit) + DELETE_BYTES_MIN;
+        let file_bytes_max = limit - old_log_bytes + delete_room_bytes(limit);
         file_bytes_max.saturating_sub(in_use_bytes).max(segment_bytes(limit)).max(SMALL_DELETE_BYTES)
     }
+}
+
+/// Returns by how much deletes may exceed the limit of the volumes.
+fn delete_room_bytes(volume_limit_bytes: u64) -> u64 {
+    4 * segment_bytes(volume_limit_bytes) + DELETE_BYTES_MIN
 }
 
 /// Returns at most the size of the WAL segments on a volume with this limit.
@@ -140,6 +161,19 @@ mod tests {
         };
         assert_eq!(txn_cost(&txn), 259 + 258);
         assert_eq!(txn_cost(&pb::TxnRequest::default()), 0);
+    }
+
+    #[test]
+    fn puts_leave_room_for_the_tombstones_of_all_keys() {
+        let limit = |option_bytes, tombstone_bytes| {
+            Quota { volume_limit_bytes: Some(64_000_000), tombstone_bytes, ..Quota::new(option_bytes) }
+                .limit()
+        };
+        assert_eq!(
+            [0, 6_000_000, 26_000_000].map(|bytes| limit(0, bytes)),
+            [64, 64, 44].map(|mb| Some(mb * 1_000_000))
+        );
+        assert_eq!([40_000_000, -1].map(|option| limit(option, 26_000_000)), [Some(40_000_000), None]);
     }
 
     #[test]

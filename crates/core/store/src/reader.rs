@@ -286,7 +286,8 @@ impl StoreReader {
     pub fn quota(&self) -> Quota {
         let limit = self.shared.volume_limit_bytes.load(Ordering::Relaxed);
         let volume_limit_bytes = (limit != u64::MAX).then_some(limit);
-        Quota { volume_limit_bytes, ..Quota::new(self.shared.options.quota_bytes) }
+        let tombstone_bytes = self.kv().future_tombstone_bytes();
+        Quota { volume_limit_bytes, tombstone_bytes, ..Quota::new(self.shared.options.quota_bytes) }
     }
 
     /// Sets [`Quota::volume_limit_bytes`]. This changes the result of no entry.
@@ -309,9 +310,8 @@ impl StoreReader {
         let fits_volumes = |limit: u64| {
             size_bytes + BUFFERED_BYTES_MAX < limit || self.reported_sizes().0 + cost_bytes < limit
         };
-        quota.has_space(|| size_bytes, cost_bytes)
-            && (cost_bytes == 0
-                || quota.configured_bytes.and(quota.volume_limit_bytes).is_none_or(fits_volumes))
+        quota.has_space(|| self.backend.charged_size(), cost_bytes)
+            && (cost_bytes == 0 || quota.configured_bytes.and(quota.usable_bytes()).is_none_or(fits_volumes))
     }
 
     /// Returns how many bytes of tombstones a delete may add now, or `None` if even those of all keys fit.

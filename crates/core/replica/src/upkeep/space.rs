@@ -85,6 +85,16 @@ impl SpaceState {
         }
     }
 
+    /// Returns whether the file is full, and a defragmentation helps, or may help after the running compaction.
+    pub fn can_shrink(&self, limits: &SpaceLimits) -> bool {
+        limits.reaches(self.size_bytes, 100) && (self.is_compacting || self.has_free_share())
+    }
+
+    /// Returns whether a defragmentation helps at the quota.
+    fn has_free_share(&self) -> bool {
+        self.free_bytes >= self.size_bytes / 16
+    }
+
     /// With `is_suspect`, missing checksums are no reason to defragment, because wrong values would get valid ones.
     #[must_use]
     pub fn suspect(self, is_suspect: bool) -> SpaceState {
@@ -195,7 +205,7 @@ impl SpaceKeeper {
         self.clearable = state.own_alarm.filter(|_| room_ms >= Some(ROOM_MS));
 
         // Under the alarm of another member, this one would raise its own with the first write.
-        let is_urgent = (is_full || state.has_alarm && !has_room) && free_bytes >= size_bytes / 16;
+        let is_urgent = (is_full || state.has_alarm && !has_room) && state.has_free_share();
         let is_sparse = free_bytes >= (size_bytes / 4).max(limits.free_bytes_min);
         let has_stayed_sparse =
             lasted_ms(&mut self.sparse_since_ms, is_sparse, now_ms) >= Some(limits.free_ms_min);

@@ -49,6 +49,9 @@ pub struct FullVolumes {
     members: Vec<Member>,
     shape: Shape,
     ignored: Option<IgnoredLimit>,
+    /// Whether puts leave no room for tombstones, as in data of an earlier release. Otherwise all keys are deleted at once
+    /// and without a check, as by the end of a lease.
+    is_older_data: bool,
     steps: u64,
     keys: u64,
 }
@@ -80,6 +83,7 @@ impl FullVolumes {
             members,
             shape: Shape { key_bytes, value_bytes, puts },
             ignored,
+            is_older_data: seed % 8 >= 4,
             steps: 0,
             keys: 0,
         })
@@ -97,12 +101,19 @@ impl FullVolumes {
 
     /// Writes through all members until each of them refuses.
     fn fill(&mut self) -> Result<(), String> {
-        let mut request = self.next_puts();
+        let (mut request, is_older_data) = (self.next_puts(), self.is_older_data);
         self.run_until("fill the database", |run| {
             let mut is_full = true;
             for at in 0..run.members.len() {
                 let fits = |member: &Member, request: &pb::TxnRequest| {
-                    member.reader.has_space(store::quota::txn_cost(request))
+                    let (reader, cost_bytes) = (&member.reader, store::quota::txn_cost(request));
+                    match is_older_data {
+                        true => {
+                            Some(reader.reported_sizes().0 + cost_bytes)
+                                < reader.quota().without_keys().limit()
+                        }
+                        false => reader.has_space(cost_bytes),
+                    }
                 };
                 while run.members[at].has_window(run.ignored) && fits(&run.members[at], &request) {
                     let txn = std::mem::replace(&mut request, run.next_puts());
@@ -114,7 +125,8 @@ impl FullVolumes {
         })?;
 
         let (reader, limit) = (&self.members[0].reader, self.members[0].volumes.database_limit());
-        match Some(reader.size_in_use_bytes() / 8 * 10) < limit {
+        let reserved_bytes = if is_older_data { 0 } else { reader.quota().tombstone_bytes };
+        match Some((reader.size_in_use_bytes() + reserved_bytes) / 8 * 10) < limit {
             true => Err(format!("writes end with {} bytes in use", reader.size_in_use_bytes())),
             false => Ok(()),
         }
@@ -141,8 +153,8 @@ impl FullVolumes {
         let mut first = 1;
         while first <= PREFIXES {
             let reader = self.members[0].reader.clone();
-            let bytes_max =
-                reader.tombstone_bytes_max().filter(|_| self.ignored != Some(IgnoredLimit::Tombstones));
+            let is_checked = self.is_older_data && self.ignored != Some(IgnoredLimit::Tombstones);
+            let bytes_max = reader.tombstone_bytes_max().filter(|_| is_checked);
             let range = |last: u8| mvcc::RangeQuery::range(vec![first], vec![last + 1]);
             let fits =
                 |last: &u8| bytes_max.is_none_or(|max| reader.kv().tombstone_bytes(&range(*last)) <= max);

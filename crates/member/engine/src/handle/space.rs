@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use backend::DefragmentError;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::alarm_request::AlarmAction;
-use replica::{ControlJob, OwnAlarm, Volumes};
+use replica::{ControlJob, OwnAlarm, SpaceLimits, SpaceState, Volumes};
 use store::Store;
 
 use super::{AuthInfo, Engine, Field};
@@ -25,7 +25,8 @@ impl Engine {
     pub fn measure_volumes(&self) -> Volumes {
         let volumes = Volumes::read(&*self.disk, &self.config.snap_path(), &self.config.wal_path());
         self.record_volume_limit(self.id, volumes.database_limit());
-        self.raft.step(vec![node::Input::LogBounds(volumes.log_bounds(self.store.quota_bytes()))]);
+        let quota = self.store.quota().without_keys().limit();
+        self.raft.step(vec![node::Input::LogBounds(volumes.log_bounds(quota))]);
         volumes
     }
 
@@ -87,8 +88,20 @@ impl Engine {
         self.background().run(move || store.kv().usage(store.size_bytes(), store.size_in_use_bytes())).await
     }
 
-    /// Proposes a NOSPACE alarm for this member. A failure is only logged, because the next write tries again.
+    /// Returns whether this member follows, and its full file has space to release. The others may have done that already.
+    async fn lags_in_cleanup(&self) -> bool {
+        let limits = SpaceLimits::new(self.store.quota_bytes(), self.config.max_request_bytes);
+        let can_shrink = || SpaceState::of(&self.store, self.id, false).can_shrink(&limits);
+        // A finished compaction frees its pages with the next commit.
+        !self.leadership.is_leader() && (can_shrink() || self.flush().await.is_ok() && can_shrink())
+    }
+
+    /// Proposes a NOSPACE alarm for this member, unless it only lags. A failure is only logged, because the next write tries
+    /// again.
     pub async fn raise_nospace(&self) {
+        if self.lags_in_cleanup().await {
+            return;
+        }
         let (action, alarm) = (AlarmAction::Activate.into(), pb::AlarmType::Nospace.into());
         let (request, is_new) =
             (pb::AlarmRequest { member_id: self.id, action, alarm }, !self.store.owns_nospace());

@@ -10,7 +10,7 @@ use crate::member::Member;
 use crate::write::Write;
 
 /// Checks that a write fits into the quota. Otherwise raises the NOSPACE alarm, which blocks the writes of all clients.
-/// Therefore the alarm is only raised if the user may make the write.
+/// Therefore the alarm is only raised if the user may make the write, and by a member that is up to date.
 #[inline]
 pub(super) async fn check_quota(
     member: &Member,
@@ -21,6 +21,10 @@ pub(super) async fn check_quota(
         return Ok(());
     }
     member.store().check(auth_info.identity(), |permission| write.permit(permission)).or_status()?;
+    Box::pin(member.linearize()).await?;
+    if member.store().has_space(write.cost_bytes()) {
+        return Ok(());
+    }
     Box::pin(member.raise_nospace()).await;
     Err(status::NO_SPACE)
 }

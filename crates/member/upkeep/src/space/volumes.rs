@@ -71,7 +71,7 @@ pub async fn ask_voters(engine: &Engine) {
             Ok(()) = leadership.changed() => continue,
         }
 
-        let limits = Some((engine.store().quota_bytes(), engine.volume_limit()));
+        let limits = Some((engine.store().quota().without_keys().limit(), engine.volume_limit()));
         if engine.leadership().has_leader() && std::mem::replace(&mut reported, limits) != limits {
             log_limits(engine);
         }
@@ -80,7 +80,7 @@ pub async fn ask_voters(engine: &Engine) {
 }
 
 fn log_limits(engine: &Engine) {
-    let quota = engine.store().quota();
+    let quota = engine.store().quota().without_keys();
     let Some((in_force, configured)) = quota.limit().zip(quota.configured_bytes) else { return };
     if quota.is_lowered() {
         log::warning!(
