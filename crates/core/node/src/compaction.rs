@@ -165,8 +165,8 @@ impl Compaction {
         Some(applied)
     }
 
-    /// Shortens the log in memory regardless of the snapshots on disk. Followers that are further behind receive a
-    /// snapshot of the store, or during a hold entries from the WAL.
+    /// Shortens the log in memory regardless of the snapshots on disk. Followers that are further behind receive entries
+    /// from the WAL, or a snapshot of the store.
     pub(crate) fn compact(&mut self, raft: &mut Raft, now: u64) {
         let (first, applied) = (raft.first_index(), raft.applied_index());
         let bytes_max = self.held_bytes_max.min(self.sizes.bytes_max);
@@ -196,8 +196,23 @@ impl Compaction {
         if let Some(index) =
             by_size.or((keep_after.0 >= first.0 + self.compaction_step).then_some(keep_after))
         {
-            raft.compact(index);
+            self.remove_up_to(raft, index);
         }
+    }
+
+    /// Removes entries from memory. Any member may become the leader, so each remembers what its WAL has of them.
+    fn remove_up_to(&self, raft: &mut Raft, index: Index) {
+        if index < raft.first_index() {
+            return;
+        }
+        if !self.keeps_missing_entries {
+            return raft.compact(index);
+        }
+        if raft.first_index() == Index(1) {
+            // A member without any entry is served faster by a snapshot.
+            raft.compact(Index(1));
+        }
+        raft.spill(index);
     }
 
     /// Returns the value of [`crate::Output::hold_log`].
@@ -206,17 +221,15 @@ impl Compaction {
         Some(self.holds.report(raft, keep_after))
     }
 
-    /// Records a persisted snapshot.
-    pub(crate) fn on_snapshot_saved(&mut self, index: Index) {
+    /// Records a persisted snapshot, and shortens the log before it.
+    pub(crate) fn on_snapshot_saved(&mut self, raft: &mut Raft, index: Index) {
         self.snapshot_index = self.snapshot_index.max(index);
         self.due_index = self.due_index.max(index);
         self.unsaved.retain(|(requested, _)| *requested > index);
         self.full_ticks = 0;
-    }
-
-    /// Returns the index up to which the log can be compacted when the snapshot at `index` is persisted.
-    pub(crate) fn index_before_snapshot(&self, index: Index, raft: &Raft) -> Option<Index> {
-        self.holds.is_empty().then(|| self.keep_after(index, raft))
+        if self.holds.is_empty() {
+            self.remove_up_to(raft, self.keep_after(index, raft));
+        }
     }
 
     /// Returns the last entry that no follower needs, at least the catch-up entries before `index`.

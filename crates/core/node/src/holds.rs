@@ -71,6 +71,7 @@ pub(crate) struct Holds {
     absent_ticks: u64,
     report_ticks: u64,
     catch_up_entries: u64,
+    keeps_missing_entries: bool,
     pub(crate) database_bytes: u64,
     /// Whether this member sends no snapshots, because its data is in doubt.
     pub(crate) withholds_snapshots: bool,
@@ -81,11 +82,12 @@ pub(crate) struct Holds {
 
 impl Holds {
     pub(crate) fn new(config: &Config) -> Holds {
-        let Config { held_ticks, absent_ticks, catch_up_entries, .. } = *config;
+        let Config { held_ticks, absent_ticks, catch_up_entries, keeps_missing_entries, .. } = *config;
         Holds {
             held_ticks,
             absent_ticks,
             catch_up_entries,
+            keeps_missing_entries,
             report_ticks: config.election_ticks.into(),
             ..Holds::default()
         }
@@ -168,12 +170,13 @@ impl Holds {
         self.is_report_due |= self.is_empty() || now.is_multiple_of(self.report_ticks);
     }
 
-    /// Releases the spilled entries that no follower needs, and returns the rest. Followers without a hold need the
-    /// entries after `keep_after`.
+    /// Returns the entries that the WAL must keep. Followers without a hold need those after `keep_after`.
     pub(crate) fn report(&mut self, raft: &mut Raft, keep_after: Index) -> LogHold {
         self.is_report_due = false;
         let after = self.peers.values().map(|hold| hold.after.min(keep_after)).min();
-        raft.release_spilled(after.unwrap_or(Index::MAX));
+        if !self.keeps_missing_entries {
+            raft.release_spilled(after.unwrap_or(Index::MAX));
+        }
         let needs_log = self.withholds_snapshots || self.peers.values().any(|hold| !hold.is_absent);
         let bytes_min = if needs_log { WAL_BYTES_MIN } else { 0 };
         LogHold {

@@ -161,6 +161,8 @@ pub enum Input {
     },
     /// Reports how much log the volumes of this member can take. Until then, its size has no bound.
     LogBounds(crate::LogBounds),
+    /// What the old segments of the WAL have, for a follower that cannot take a snapshot. See [`raft::Raft::restore_spilled`].
+    OlderEntries(Vec<(Index, Term)>),
     /// The transfer of a snapshot requested in [`crate::Output::send_snapshot`] has ended.
     SnapshotSent {
         /// The peer.

@@ -161,12 +161,7 @@ impl Node {
                 self.advance_applied();
             }
             Input::ConfChangeApplied { index, change } => self.conf_change_applied(index, change.as_ref()),
-            Input::SnapshotSaved { index } => {
-                self.compaction.on_snapshot_saved(index);
-                if let Some(keep_after) = self.compaction.index_before_snapshot(index, &self.raft) {
-                    self.raft.compact(keep_after);
-                }
-            }
+            Input::SnapshotSaved { index } => self.compaction.on_snapshot_saved(&mut self.raft, index),
             Input::SyncCommit => self.raft.sync_commit(),
             Input::ForceSnapshot => self.compaction.force(),
             Input::TransferLeader { to } => self.raft.transfer_leader(to),
@@ -174,6 +169,7 @@ impl Node {
                 self.leadership.forget(peer);
                 self.raft.report_unreachable(peer);
             }
+            Input::OlderEntries(ends) => self.raft.restore_spilled(&ends),
             Input::SnapshotSent { peer, ok } => {
                 self.compaction.holds.on_snapshot_sent(&self.raft, peer, ok, self.now);
                 self.raft.report_snapshot(peer, ok);
@@ -547,7 +543,7 @@ impl Node {
     fn handle_restore(&mut self, index: Index) {
         self.conf_changes.clear();
         self.proposals.inflight.on_restore(&self.raft);
-        self.compaction.on_snapshot_saved(index);
+        self.compaction.on_snapshot_saved(&mut self.raft, index);
         self.conf_state = Some(self.raft.conf_state());
     }
 

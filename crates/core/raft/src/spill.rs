@@ -8,6 +8,8 @@ use crate::{Entry, Index, MemberId, Message, MessageKind, Role, Term};
 
 /// Size of a read, in appends. The window of a follower can be exceeded by this much.
 const BATCH_MESSAGES: usize = 4;
+/// Number of batches that are remembered. By default they cover 16 GiB, and the WAL has lost older entries long before.
+const BATCHES_MAX: usize = 4096;
 
 /// A request to read committed entries from the WAL. Each must be answered with [`Raft::on_log_read`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -44,6 +46,9 @@ impl Spilled {
             }
             _ => self.0.push_back(Batch { prev, last: entry.index, term: entry.term, bytes: entry.size() }),
         }
+        if self.0.len() > BATCHES_MAX {
+            self.0.pop_front();
+        }
     }
 
     pub(crate) fn clear(&mut self) {
@@ -76,15 +81,19 @@ impl Raft {
         self.log.spilled = spilled;
     }
 
-    /// Takes the entries that the WAL has before the restored log as spilled. `ends` has the first of them, and then the last
-    /// entry of each batch, of about the size of an append. Has no effect unless they end where the log begins.
+    /// Takes the entries that the WAL has before the first available one as spilled. `ends` has the first entry of the WAL, and
+    /// then the last entry of each batch, of about the size of an append. Has no effect unless they lead to the known entries.
     pub fn restore_spilled(&mut self, ends: &[(Index, Term)]) {
         let start = self.log.first_index().prev();
-        if ends.last().is_some_and(|&(index, term)| index == start && self.log.matches(index, term)) {
+        let in_memory = (start, self.log.term(start).unwrap_or_default());
+        let mut end = self.log.spilled.0.front().map_or(in_memory, |batch| batch.prev);
+        let (older, others) = ends.split_at(ends.partition_point(|(index, _)| *index < end.0));
+        if others.first().is_some_and(|(_, term)| *term == end.1) {
             let bytes = self.config.message_bytes_max;
-            let batches =
-                ends.iter().zip(&ends[1..]).map(|(&prev, &(last, term))| Batch { prev, last, term, bytes });
-            self.log.spilled = Spilled(batches.collect());
+            for &prev in older.iter().rev() {
+                self.log.spilled.0.push_front(Batch { prev, last: end.0, term: end.1, bytes });
+                end = prev;
+            }
         }
     }
 

@@ -502,8 +502,8 @@ fn false_evidence_of_a_minority_does_not_depose_the_leader() {
 #[cfg_attr(miri, ignore = "takes minutes")]
 fn leader_keeps_what_an_absent_follower_lacks_in_its_wal_for_a_time() {
     let data = Bytes::from(vec![1; 10 << 10]);
-    for (count, ticks, in_memory, is_available) in
-        [(50, 200, true, true), (500, 90, false, true), (500, 200, false, false)]
+    for (count, ticks, in_memory, is_held) in
+        [(50, 200, true, false), (500, 90, false, true), (500, 200, false, false)]
     {
         let mut cluster = Cluster::with_config(|config| Config {
             catch_up_entries: 10,
@@ -524,10 +524,13 @@ fn leader_keeps_what_an_absent_follower_lacks_in_its_wal_for_a_time() {
         cluster.feed(1, [Input::SnapshotSaved { index: Index(count) }]);
         cluster.tick_all(ticks);
         let raft = cluster.nodes[&1].raft();
+        let held =
+            cluster.out[&1].iter().rev().find_map(|output| output.hold_log).and_then(|hold| hold.first);
         assert_eq!(
-            (raft.first_index() <= missed, raft.first_available_index() <= missed),
-            (in_memory, is_available)
+            (raft.first_index() <= missed, held.is_some_and(|first| first <= missed)),
+            (in_memory, is_held)
         );
+        assert!(raft.first_available_index() <= missed, "the WAL may still have it");
         assert!(raft.committed().0 - raft.first_index().0 < 110, "the memory is limited");
     }
 }

@@ -41,6 +41,31 @@ fn follower_gets_the_smaller_of_log_and_database() {
 
 #[test]
 #[cfg_attr(miri, ignore = "takes minutes")]
+fn new_leader_serves_what_it_has_compacted_as_a_follower() {
+    let mut cluster = Cluster::with_config(|config| Config {
+        catch_up_entries: 10,
+        compaction_step: 10,
+        keeps_missing_entries: true,
+        ..config
+    });
+    cluster.elect(2);
+    cluster.feed(2, [proposal(1000)]);
+    cluster.settle();
+    cluster.feed(1, [Input::DatabaseSize { bytes: 1 << 20 }]);
+    cluster.isolated = Some(3);
+    for id in 0..500 {
+        cluster.feed(2, [proposal(id)]);
+        cluster.settle();
+    }
+    cluster.feed(2, [Input::TransferLeader { to: MemberId(1) }]);
+    cluster.settle();
+    cluster.isolated = None;
+    cluster.tick(1, 3);
+    assert_eq!(snapshots_and_reads(&cluster), (0, 1));
+}
+
+#[test]
+#[cfg_attr(miri, ignore = "takes minutes")]
 fn follower_that_refuses_the_snapshot_gets_the_log() {
     let mut cluster = after_an_absence(100);
     cluster.feed(1, [Input::SnapshotSent { peer: MemberId(3), ok: false }]);
@@ -75,5 +100,36 @@ fn leader_lacks_no_quorum_that_has_come_back_since_the_last_tick() {
         let sent =
             cluster.out[&1].iter().find(|output| !output.send_snapshot.is_empty()).expect("a snapshot");
         assert_eq!(sent.lacks_quorum, !is_back);
+    }
+}
+
+#[test]
+#[cfg_attr(miri, ignore = "takes minutes")]
+fn old_segments_serve_after_a_refused_snapshot_if_they_lead_to_the_log() {
+    for (is_same_history, reads) in [(true, 1), (false, 0)] {
+        let mut cluster =
+            Cluster::with_config(|config| Config { catch_up_entries: 10, compaction_step: 10, ..config });
+        cluster.elect(1);
+        cluster.isolated = Some(3);
+        let (first, term) = (cluster.nodes[&1].raft().committed(), cluster.nodes[&1].status().term);
+        for id in 0..500 {
+            cluster.feed(1, [proposal(id)]);
+            cluster.settle();
+        }
+        cluster.isolated = None;
+        cluster.tick(1, 3);
+        assert_eq!(snapshots_and_reads(&cluster), (1, 0));
+
+        let last = (
+            cluster.nodes[&1].raft().committed(),
+            if is_same_history { term } else { raft::Term(term.0 + 1) },
+        );
+        cluster.feed(
+            1,
+            [Input::DatabaseSize { bytes: 1 << 30 }, Input::OlderEntries(vec![(first, term), last])],
+        );
+        cluster.feed(1, [Input::SnapshotSent { peer: MemberId(3), ok: false }]);
+        cluster.tick(1, 3);
+        assert_eq!(snapshots_and_reads(&cluster).1, reads);
     }
 }
