@@ -28,7 +28,7 @@ pub struct Budgets {
     pub txn_response: usize,
     /// Keys and values from which the write buffer is committed before the batch interval has passed.
     pub write_buffer: usize,
-    /// Applied entries that stay in memory. Without a memory limit only their number is limited, as in etcd.
+    /// Applied entries that stay in memory. A follower gets older ones from the files of the log.
     pub log: Option<usize>,
 }
 
@@ -48,6 +48,9 @@ impl Budgets {
             let share = limit.unwrap_or(u64::MAX).min(FULL_LIMIT_BYTES) * full_mib / (FULL_LIMIT_BYTES / MIB);
             to_usize(share.max(floor).min(full_mib * MIB))
         };
+        // An operator who asks for more entries gets them.
+        let is_raised = config.snapshot_catchup_entries > Config::default().snapshot_catchup_entries;
+        let log_max = (!is_raised).then_some(64 * MIB);
         Budgets {
             client_connections: shrink(512, floor),
             // Other members may have more memory, and then send more at a time.
@@ -58,7 +61,7 @@ impl Budgets {
             outboxes: shrink(1024, floor),
             txn_response: shrink(1536, floor),
             write_buffer: shrink(32, 4 * MIB),
-            log: limit.map(|bytes| to_usize((bytes / 8).max(8 * MIB))),
+            log: log_max.into_iter().chain(limit.map(|bytes| (bytes / 8).max(8 * MIB))).min().map(to_usize),
         }
     }
 }
@@ -67,21 +70,22 @@ impl Budgets {
 mod tests {
     use super::*;
 
-    fn in_mib(memory_limit_bytes: i64, max_request_bytes: u64) -> ([usize; 7], Option<usize>) {
+    fn in_mib(memory_limit_bytes: i64, max_request_bytes: u64) -> ([usize; 7], usize) {
         let b = Budgets::new(&Config { memory_limit_bytes, max_request_bytes, ..Config::default() });
         let (clients, peers) = (b.client_connections, b.peer_connections);
         let fixed = [clients, peers, b.proposals, b.gateway, b.outboxes, b.txn_response, b.write_buffer];
-        (fixed.map(|bytes| bytes >> 20), b.log.map(|bytes| bytes >> 20))
+        (fixed.map(|bytes| bytes >> 20), b.log.expect("a bound") >> 20)
     }
 
     #[test]
     fn budgets_shrink_in_proportion_to_the_limit_down_to_a_floor() {
         let (full, request) = ([512, 512, 1024, 256, 1024, 1536, 32], Config::default().max_request_bytes);
-        assert_eq!(in_mib(-1, request), (full, None));
-        assert_eq!(in_mib(64 << 30, request), (full, Some(8192)));
+        assert_eq!(in_mib(-1, request), (full, 64));
+        assert_eq!(in_mib(64 << 30, request), (full, 64));
         assert_eq!(in_mib(i64::MAX, u64::MAX).0, full);
-        assert_eq!(in_mib(2 << 30, request), ([128, 128, 256, 64, 256, 384, 8], Some(256)));
-        assert_eq!(in_mib(1, request), ([32, 64, 32, 32, 32, 32, 4], Some(8)));
+        assert_eq!(in_mib(2 << 30, request), ([128, 128, 256, 64, 256, 384, 8], 64));
+        assert_eq!(in_mib(256 << 20, request).1, 32);
+        assert_eq!(in_mib(1, request), ([32, 64, 32, 32, 32, 32, 4], 8));
     }
 
     #[test]
