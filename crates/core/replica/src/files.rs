@@ -135,6 +135,8 @@ pub struct SnapshotFiles {
     /// Index of the latest snapshot from which the WAL can be replayed.
     needed: Index,
     held: Option<Index>,
+    /// The store, whose future tombstones the old segments must leave room for.
+    pub store: Option<store::StoreReader>,
     followers: LogHold,
     reads: VecDeque<LogRead>,
     /// Each follower has its own position in the WAL.
@@ -170,6 +172,7 @@ impl SnapshotFiles {
             keep,
             needed,
             held: None,
+            store: None,
             followers: LogHold::default(),
             reads: VecDeque::new(),
             tails: BTreeMap::new(),
@@ -222,10 +225,17 @@ impl SnapshotFiles {
         if database_bytes < self.disk.volume(&self.snap_dir).bytes / 4 {
             return Vec::new();
         }
-        let segments =
-            SEGMENTS_DEFAULT * (SEGMENT_BYTES_MAX / self.disk.volume(&self.wal_dir).segment_bytes()) as usize;
-        // No start depends on these segments.
-        wal::survey(&*self.disk, &self.wal_dir, segments, snapshot).unwrap_or_default()
+        SnapshotFiles::survey_log(&*self.disk, &self.wal_dir, snapshot)
+    }
+
+    /// Returns what the old segments have up to the entry `committed`. Nothing depends on them, so an error gives no entries.
+    pub fn survey_log(
+        disk: &dyn Disk,
+        wal_dir: &std::path::Path,
+        committed: (Index, Term),
+    ) -> Vec<(Index, Term)> {
+        let segments = SEGMENTS_DEFAULT * (SEGMENT_BYTES_MAX / disk.volume(wal_dir).segment_bytes()) as usize;
+        wal::survey(disk, wal_dir, segments, committed).unwrap_or_default()
     }
 
     /// Returns whether [`FileJob::Stop`] was queued.
@@ -257,7 +267,13 @@ impl SnapshotFiles {
 
     fn segments_to_keep(&mut self) -> Result<usize, wal::Error> {
         let volume = self.disk.volume(&self.wal_dir);
-        let free_bytes = self.disk.free_bytes(&self.wal_dir).unwrap_or(0);
+        // The end of a lease is written faster than segments are purged.
+        let store = self.store.as_ref().filter(|_| volume.device == self.disk.volume(&self.snap_dir).device);
+        let tombstone_bytes = store.map_or(0, |store| {
+            let unused_bytes = store.size_bytes().saturating_sub(store.size_held_bytes());
+            store.quota().tombstone_bytes.saturating_sub(unused_bytes)
+        });
+        let free_bytes = self.disk.free_bytes(&self.wal_dir).unwrap_or(0).saturating_sub(tombstone_bytes);
         let segments =
             |bytes: u64| usize::try_from(bytes.div_ceil(volume.segment_bytes())).unwrap_or(usize::MAX);
 

@@ -41,6 +41,8 @@ pub struct Stats {
     pub raft_commits: SyncTimer,
     /// When this member last resigned because its appends did not arrive.
     pub appends_lost_at: Mutex<Option<Instant>>,
+    /// The index and the time of the last received snapshot, if the volume had no room for it.
+    pub unfit_snapshot: Mutex<Option<(raft::Index, Instant)>>,
     /// Whether a compaction waits for disk space.
     pub is_compaction_postponed: std::sync::atomic::AtomicBool,
     /// Revision up to which compactions run without pauses, because a defragmentation needs their pages.
@@ -72,6 +74,7 @@ impl Stats {
             backend_writes: SyncTimer::default(),
             raft_commits: SyncTimer::default(),
             appends_lost_at: Mutex::default(),
+            unfit_snapshot: Mutex::default(),
             is_compaction_postponed: false.into(),
             awaited_compaction: i64::MIN.into(),
             certificates: Mutex::default(),

@@ -86,6 +86,9 @@ impl Member {
         let limits = BufferLimits { ops: 10_000, bytes: 32 << 20, intervals: 1 };
         let retention = Retention { segments: 5, snapshots: 5 };
         let slowness = |stage| (stage, if stage == Stage::Node { 1 } else { *rng.pick(&[1, 1, 3, 20]) });
+        let mut files =
+            SnapshotFiles::new(disk.clone(), WAL_DIR.into(), SNAP_DIR.into(), retention, Index(0));
+        files.store = Some(store.reader());
         Ok(Member {
             id,
             volumes: Volumes::read(&*disk, SNAP_DIR.as_ref(), WAL_DIR.as_ref()),
@@ -94,7 +97,7 @@ impl Member {
             committer: store.committer(),
             applier: Applier::new(store, database, limits, applied, consensus.synced().clone()),
             consensus,
-            files: SnapshotFiles::new(disk.clone(), WAL_DIR.into(), SNAP_DIR.into(), retention, Index(0)),
+            files,
             disk,
             slowness: Stage::ALL.map(slowness).into(),
             to_apply: VecDeque::new(),

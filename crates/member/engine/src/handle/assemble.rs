@@ -132,7 +132,8 @@ impl Threads {
 pub fn assemble(parts: Parts, restored: RestoredMember) -> Result<(Arc<Engine>, Threads), LaunchError> {
     let RestoredMember { member_id, cluster_id, wal: log_file, store, initial_ticks, .. } = restored;
     let (applied, snapshot_index) = (restored.restored.applied, restored.restored.snapshot_index);
-    let files = snapshot_files(&parts, snapshot_index);
+    let mut files = snapshot_files(&parts, snapshot_index);
+    files.store = Some(store.reader());
     let older_entries = match store.members().list.len() {
         1 => Vec::new(),
         _ => files.survey((snapshot_index, restored.restored.snapshot_term), store.reader().size_bytes()),
@@ -296,6 +297,7 @@ fn peer_dependencies(
         files: snapshot::Files {
             disk: parts.disk.clone(),
             dir: config.snap_path(),
+            wal_dir: config.wal_path(),
             database: parts.database.clone(),
             incoming: Transfers::new(snapshot::INCOMING_MAX),
             installing: tokio::sync::Mutex::default(),

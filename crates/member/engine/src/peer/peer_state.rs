@@ -72,6 +72,8 @@ pub struct Peer {
     pub(super) lanes: [Notify; 2],
     /// Locked during a check of the link.
     pub(super) link_check: tokio::sync::Mutex<()>,
+    /// How many snapshots for the member have failed in a row, and when the last one did.
+    pub(super) failed_snapshots: Mutex<Option<(u32, Instant)>>,
     tasks: Mutex<Vec<tokio::task::AbortHandle>>,
     /// Counts bytes sent to the member.
     pub sent_bytes: Arc<Counter>,
@@ -95,6 +97,7 @@ impl Peer {
             start: Instant::now(),
             lanes: Default::default(),
             link_check: tokio::sync::Mutex::default(),
+            failed_snapshots: Mutex::default(),
             tasks: Mutex::default(),
             sent_bytes: peers.metrics().etcd_network_peer_sent_bytes_total.with(&[&remote_id]),
             received_bytes: peers.metrics().etcd_network_peer_received_bytes_total.with(&[&remote_id]),

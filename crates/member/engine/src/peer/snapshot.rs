@@ -33,6 +33,10 @@ const HEAD_BYTES_MAX: u64 = 64 << 20;
 const STORE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Lowest speed at which the receiver checks the database, which extends that time.
 const CHECK_BYTES_PER_SECOND: u64 = 20 << 20;
+/// Failed snapshots that are further apart do not count as a row.
+const FAILURES_APART_MAX: Duration = Duration::from_secs(60);
+/// Longest pause between snapshots that keep failing, in seconds.
+const RETRY_PAUSE_MAX_S: u64 = 8;
 /// Limit on the length of a response.
 const RESPONSE_BYTES_MAX: usize = 64 * 1024;
 
@@ -42,6 +46,8 @@ pub struct Files {
     pub disk: Arc<dyn Disk>,
     /// The directory `member/snap`.
     pub dir: PathBuf,
+    /// The directory of the WAL.
+    pub wal_dir: PathBuf,
     /// Its data status decides whether snapshots are sent and accepted.
     pub database: replica::Database,
     /// Snapshots that are being received.
@@ -59,14 +65,46 @@ pub(super) fn send(peers: Peers, message: Message, source: SnapshotSource) {
     peers.clone().spawn(async move {
         let to = message.to;
         let ok = match peers.get(to) {
-            Some(peer) => peers.send_to(&peer, message, source).await,
+            Some(peer) => {
+                let last = message.snapshot.as_ref().map(|snapshot| (snapshot.index, snapshot.term));
+                let ok = peers.send_to(&peer, message, source).await;
+                // The node sends no further snapshot before it has the result.
+                match (peer.count_failed_snapshots(ok), last) {
+                    (0, _) => {}
+                    (1, Some(last)) => peers.offer_old_segments(last).await,
+                    (failures, _) => {
+                        let seconds = 2_u64.saturating_pow(failures - 1).min(RETRY_PAUSE_MAX_S);
+                        tokio::time::sleep(Duration::from_secs(seconds)).await;
+                    }
+                }
+                ok
+            }
             None => false,
         };
         peers.input(Input::SnapshotSent { peer: to, ok });
     });
 }
 
+impl Peer {
+    /// Records the result of a snapshot, and returns the number of failures in a row.
+    fn count_failed_snapshots(&self, ok: bool) -> u32 {
+        let mut failed = self.failed_snapshots.lock();
+        let earlier =
+            failed.filter(|(_, at)| at.elapsed() < FAILURES_APART_MAX).map_or(0, |(count, _)| count);
+        *failed = (!ok).then(|| (earlier.saturating_add(1), Instant::now()));
+        failed.map_or(0, |(count, _)| count)
+    }
+}
+
 impl Peers {
+    /// Tells the node which entries the WAL has from before the last start, since they may serve instead of a snapshot.
+    async fn offer_old_segments(&self, committed: (Index, raft::Term)) {
+        let Files { disk, wal_dir, .. } = &self.0.deps.files;
+        let (disk, wal_dir) = (disk.clone(), wal_dir.clone());
+        let survey = move || replica::SnapshotFiles::survey_log(&*disk, &wal_dir, committed);
+        self.input(Input::OlderEntries(system::blocking::run(survey).await.unwrap_or_default()));
+    }
+
     async fn send_to(&self, peer: &Arc<Peer>, message: Message, source: SnapshotSource) -> bool {
         let to = peer.id.to_string();
         let index = message.snapshot.as_ref().map_or(0, |snapshot| snapshot.index.0);
@@ -319,12 +357,12 @@ impl Peers {
         let saved = run_blocking({
             let (disk, dir, peers) = (disk.clone(), dir.clone(), self.clone());
             move || {
-                save(
-                    ReceivedDatabase::create(disk, dir, index, rand::random(), announced)?,
-                    chunks,
-                    message,
-                    peers.metrics(),
-                )
+                let saved = ReceivedDatabase::create(disk, dir, index, rand::random(), announced)
+                    .and_then(|database| save(database, chunks, message, peers.metrics()));
+                let is_full =
+                    saved.as_ref().is_err_and(|error| error.kind() == std::io::ErrorKind::StorageFull);
+                *peers.0.deps.stats.unfit_snapshot.lock() = is_full.then(|| (index, Instant::now()));
+                saved
             }
         });
         let mut installation = saved.await?;

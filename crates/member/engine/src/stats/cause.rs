@@ -12,6 +12,7 @@ pub enum Cause {
     SlowDisk,
     HungDisk,
     SlowApply,
+    NoRoom,
     NoQuorum,
     LostAppends,
     MissingEntries,
@@ -21,10 +22,11 @@ pub enum Cause {
 }
 
 impl Cause {
-    pub const ALL: [Cause; 9] = [
+    pub const ALL: [Cause; 10] = [
         Cause::SlowDisk,
         Cause::HungDisk,
         Cause::SlowApply,
+        Cause::NoRoom,
         Cause::NoQuorum,
         Cause::LostAppends,
         Cause::MissingEntries,
@@ -47,6 +49,7 @@ impl Cause {
             Cause::SlowDisk => ("slow_disk", "the disk is slow"),
             Cause::HungDisk => ("hung_disk", "the disk hangs"),
             Cause::SlowApply => ("slow_apply", "committed entries are applied too slowly"),
+            Cause::NoRoom => ("no_room", "the volume has no room for the snapshot that the member needs"),
             Cause::NoQuorum => ("no_quorum", "no leader with a quorum responds to this member"),
             Cause::LostAppends => ("lost_appends", "heartbeats reached other members, but entries did not"),
             Cause::MissingEntries => ("missing_entries", "entries from the leader do not arrive"),
@@ -64,6 +67,10 @@ impl Cause {
             }
             Cause::SlowApply => {
                 "Check the CPU, memory and database disk of the member, and look for large requests."
+            }
+            Cause::NoRoom => {
+                "Free space on the volume of the member, or enlarge it. Its log says how much is missing, and the leader \
+                 tries again by itself. Otherwise replace the member, since an empty one needs room for one database only."
             }
             Cause::NoQuorum => {
                 "If the log shows a mismatch of cluster IDs, compare --initial-cluster-token and --initial-cluster of the members, \

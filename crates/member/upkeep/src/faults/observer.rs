@@ -18,6 +18,8 @@ const LOSSY_ROUNDS: u32 = 16;
 const LAG_ROUNDS: usize = 6;
 /// Time for which lost appends are reported. A former leader sends none, so it cannot observe their recovery.
 const LOST_APPENDS_PERIOD: Duration = Duration::from_secs(60);
+/// Time for which a snapshot without room is reported. The leader repeats it sooner.
+const NO_ROOM_PERIOD: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
 struct Link {
@@ -54,11 +56,18 @@ impl Observer {
     }
 
     pub(super) fn faults(&self, engine: &Engine) -> BTreeSet<Fault> {
-        let sick = engine.leadership().sickness().map(|sickness| Cause::from(sickness.ailment));
+        let unfit = *engine.stats().unfit_snapshot.lock();
+        let no_room = unfit
+            .filter(|(index, at)| engine.store().applied_index() < index.0 && at.elapsed() < NO_ROOM_PERIOD)
+            .map(|_| Cause::NoRoom);
+        let sick = engine.leadership().sickness().map(|sickness| match Cause::from(sickness.ailment) {
+            Cause::MissingEntries => no_room.unwrap_or(Cause::MissingEntries),
+            cause => cause,
+        });
         let lost_at = *engine.stats().appends_lost_at.lock();
         let lost = lost_at.filter(|at| at.elapsed() < LOST_APPENDS_PERIOD).map(|_| Cause::LostAppends);
         let leader = engine.leadership().soft_state().leader;
-        let own = [sick, lost, engine.stats().disk_fault(engine.config().election_ms)]
+        let own = [sick, no_room, lost, engine.stats().disk_fault(engine.config().election_ms)]
             .into_iter()
             .flatten()
             .map(|cause| Fault {

@@ -16,6 +16,11 @@ pub(super) fn has_bad_disk(responses: &MemberResponses) -> bool {
     faults(responses).any(|fault| fault.cause == "slow_disk" || fault.cause == "hung_disk")
 }
 
+/// Returns whether a member is behind because its volume cannot take a snapshot.
+pub(super) fn lacks_room(member: &MemberReport) -> bool {
+    member.responses.as_ref().is_ok_and(|responses| faults(responses).any(|fault| fault.cause == "no_room"))
+}
+
 pub(super) fn is_sick(responses: &MemberResponses) -> bool {
     faults(responses).any(|fault| fault.is_sick)
 }
@@ -56,6 +61,14 @@ fn describe(report: &Report, member: &MemberReport, fault: &Fault) -> Option<Fin
     };
     let problem = match (fault.cause.as_str(), peer) {
         ("no_quorum", _) if member.responses.as_ref().ok()?.status.leader == 0 => return None,
+        ("no_room", _) => {
+            return Some(finding(
+                Critical,
+                format!("{name} cannot catch up: {text}."),
+                fault.advice.as_str(),
+            ));
+        }
+        ("lagging_peer", Some(peer)) if lacks_room(peer) => return None,
         (_, Some(peer)) if is_sick => format!("{name} cannot serve: {text} ({}).", peer.name),
         _ if is_sick => format!("{name} cannot serve: {text}."),
         (_, Some(peer)) if peer.responses.is_err() => return None,

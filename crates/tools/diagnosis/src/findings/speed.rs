@@ -53,13 +53,14 @@ pub(super) fn latency(report: &Report) -> Vec<Finding> {
 
 pub(super) fn lag(report: &Report) -> Vec<Finding> {
     let newest = responding(report).map(|(_, responses)| responses.status.raft_index).max().unwrap_or(0);
-    let behind = report.members.iter().filter_map(|member| {
-        let lag = match &member.responses {
-            Ok(responses) => newest.saturating_sub(responses.status.raft_applied_index),
-            Err(_) => lag_known_to_leader(report, member).filter(|_| report.is_connected(member))?,
-        };
-        (lag > LAG_MAX).then(|| format!("{} ({lag} entries)", member.name))
-    });
+    let behind =
+        report.members.iter().filter(|member| !super::faults::lacks_room(member)).filter_map(|member| {
+            let lag = match &member.responses {
+                Ok(responses) => newest.saturating_sub(responses.status.raft_applied_index),
+                Err(_) => lag_known_to_leader(report, member).filter(|_| report.is_connected(member))?,
+            };
+            (lag > LAG_MAX).then(|| format!("{} ({lag} entries)", member.name))
+        });
     let list = behind.collect::<Vec<_>>().join(", ");
     let problem = (!list.is_empty()).then(|| format!("Members are behind the others: {list}."));
     let advice = "They catch up by themselves, unless their disk, CPU or network is too slow. Watch them with `etcdctl debug`.";

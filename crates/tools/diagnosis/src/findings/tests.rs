@@ -328,6 +328,7 @@ fn current_faults_are_found_with_the_names_of_the_members() {
     for (cause, peer, is_sick, expected) in [
         ("hung_disk", None, false, "Warning: m3 reports that it fails.\n"),
         ("slow_apply", None, true, "Critical: m3 cannot serve: it fails.\n"),
+        ("no_room", None, false, "Critical: m3 cannot catch up: it fails.\n"),
         ("silent_peer", Some("1"), false, "Warning: The link between m1 and m3 is cut.\n"),
         ("lagging_peer", Some("2"), false, "Warning: m2 lags behind the leader m3.\n"),
     ] {
