@@ -21,7 +21,7 @@
   {{- end }}
 {{- end }}
 
-{{- if (.Values.console).enabled }}
+{{- if .Values.console.enabled }}
   {{- if and .Values.console.visitorsFrom (not .Values.networkPolicy.enabled) }}
     {{- fail "console.visitorsFrom needs networkPolicy.enabled=true." }}
   {{- end }}
@@ -29,7 +29,7 @@
     {{- fail "With console.behindTlsProxy, the console takes passwords without TLS. Admit only the proxy with console.visitorsFrom." }}
   {{- end }}
 {{- end }}
-{{- if and (.Values.console).enabled (not .Values.tls.certManager.enabled) }}
+{{- if and .Values.console.enabled (not .Values.tls.certManager.enabled) }}
   {{- if not (or .Values.console.tlsSecret .Values.console.behindTlsProxy) }}
     {{- fail "The console receives passwords, so it needs TLS. Set console.tlsSecret, or console.behindTlsProxy=true if a proxy provides TLS." }}
   {{- end }}

@@ -1,4 +1,4 @@
-{{/* `helm upgrade --reuse-values` ignores values.yaml, so each value that is newer than 0.1.3 may be absent. */}}
+{{/* `helm upgrade --reuse-values` ignores values.yaml, so each value that is newer than 0.1.6 may be absent. */}}
 
 {{- define "balsa.name" -}}
 {{ .Values.nameOverride | default .Chart.Name }}
@@ -68,8 +68,8 @@ annotations:
 {{- end }}
 
 {{- define "balsa.serviceAccountName" -}}
-{{- $name := (.Values.serviceAccount).name | default .Values.serviceAccountName }}
-{{- if $name }}{{ $name }}{{ else if (.Values.serviceAccount).create }}{{ include "balsa.fullname" . }}{{ end }}
+{{- $name := .Values.serviceAccount.name | default .Values.serviceAccountName }}
+{{- if $name }}{{ $name }}{{ else if .Values.serviceAccount.create }}{{ include "balsa.fullname" . }}{{ end }}
 {{- end }}
 
 {{/* The class of a StatefulSet cannot change, so a global class applies only to a new one. */}}

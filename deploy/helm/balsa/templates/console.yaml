@@ -1,4 +1,4 @@
-{{- if (.Values.console).enabled }}
+{{- if .Values.console.enabled }}
 {{- $console := .Values.console }}
 {{- $cluster := include "balsa.fullname" . }}
 {{- $name := print $cluster "-console" }}

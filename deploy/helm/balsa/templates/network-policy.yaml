@@ -23,7 +23,7 @@ spec:
       {{- with .Values.networkPolicy.clientsFrom }}
       from:
         {{- toYaml . | nindent 8 }}
-        {{- if ($.Values.console).enabled }}
+        {{- if $.Values.console.enabled }}
         - podSelector:
             matchLabels:
               {{- include "balsa.consoleSelectorLabels" $ | nindent 14 }}
