@@ -25,6 +25,5 @@ mod repair;
 mod replication;
 mod revocation;
 mod space;
-mod statefulset;
 mod tls;
 mod volumes;
