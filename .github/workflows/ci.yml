@@ -34,13 +34,9 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
-          # .ci/semver compares with an earlier commit.
+          # The checks of upgrades need the commit in .ci/released.
           fetch-depth: 0
           persist-credentials: false
-      - uses: actions/cache@v4
-        with:
-          path: ~/.cache/balsa
-          key: tools-${{ hashFiles('.ci/semver') }}
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
