@@ -36,7 +36,7 @@ pub fn require_program(name: &str) {
         return;
     }
     require(name);
-    assert!(process::is_installed(name), "install {name}; CONTRIBUTING.md names the packages");
+    assert!(process::is_installed(name), "install {name}; docs/testing.md names the packages");
 }
 
 #[cfg(test)]

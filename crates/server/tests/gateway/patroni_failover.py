@@ -1,6 +1,6 @@
 """Runs Patroni with three PostgreSQL servers on three etcd members with auth, all on loopback.
 
-Does a switchover and a failover, and kills the etcd leader as each begins. CONTRIBUTING.md has the command.
+Does a switchover and a failover, and kills the etcd leader as each begins. docs/testing.md has the command.
 
 Usage: patroni_failover.py PATH_OF_ETCD
 """

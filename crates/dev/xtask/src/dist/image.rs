@@ -19,7 +19,7 @@ pub const NON_ROOT: &str = "65532";
 /// The version of etcd that the programs report.
 pub const ETCD_VERSION: &str = "3.7.1";
 
-/// The newest release of etcd with which the recordings and the random test agree (CONTRIBUTING.md).
+/// The newest release of etcd with which the recordings and the random test agree (docs/releasing.md).
 const COMPARED_VERSION: &str = "3.7.5";
 
 /// What tells the two images apart.
