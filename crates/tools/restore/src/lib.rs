@@ -129,6 +129,6 @@ fn create_files(
     // Former members must get through to hear of their removal.
     let origin =
         if options.identity.is_some() { Vec::new() } else { wal::origin::encode(hash, &description) };
-    let metadata = [wal::codec::encode_metadata(local, cluster_id), origin.into()].concat();
+    let metadata = [wal::codec::encode_metadata(local, cluster_id), origin].concat();
     cancel.defer(|| log::create(options, members, &metadata, &target.temporary_wal(), &snap))
 }

@@ -197,7 +197,7 @@ impl World {
         }
         // Some members have `--force-new-cluster` in their settings from their first start on.
         let is_new = !wal::Wal::exists(&disk, boot::WAL_DIR.as_ref());
-        let has_force_flag = if is_new { id % 3 == 0 } else { boot::database(&disk).is_forced() };
+        let has_force_flag = if is_new { id.is_multiple_of(3) } else { boot::database(&disk).is_forced() };
         let started = match boot::try_boot(&disk, identity, has_force_flag, &mut self.rng, mutation) {
             Ok(Ok(started)) => started,
             Ok(Err(error)) => {
