@@ -16,7 +16,7 @@ pub struct Report {
     pub list: Option<String>,
     /// Whether it has data.
     pub state: State,
-    /// Whether it would bootstrap a cluster. A member that runs does not say, and neither does Balsa 0.1.3.
+    /// Whether it would bootstrap a cluster. A member that runs does not say.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bootstrap: Option<Bootstrap>,
 }

@@ -24,13 +24,12 @@ const WAITING_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns the response for [`PATH`].
 pub fn respond(report: &Report) -> Response<Body> {
-    let status = match report.state {
-        // Balsa 0.1.3 takes this status for silence, which it gets from such a member of its own release.
-        State::Unusable { .. } => StatusCode::SERVICE_UNAVAILABLE,
-        State::Empty | State::Incomplete | State::Runs(_) => StatusCode::OK,
-    };
     // Structs of strings and numbers can always be serialized.
-    grpc::page::typed_response(status, "application/json", serde_json::to_vec(report).unwrap_or_default())
+    grpc::page::typed_response(
+        StatusCode::OK,
+        "application/json",
+        serde_json::to_vec(report).unwrap_or_default(),
+    )
 }
 
 /// Returns the response of a member that does not serve for `/members`, and for all other paths.
@@ -59,13 +58,10 @@ pub async fn ask_others(dialer: &Dialer, list: &List, own: &str) -> Answers {
 /// Like [`ask`], but makes a report of what any release of etcd or Balsa says.
 pub async fn ask_any_release(dialer: &Dialer, addresses: Vec<Vec<String>>) -> Answers {
     ask_each(addresses, |url| async move {
-        let partial = match parse(&get(dialer, &url, PATH, WAITING_TIMEOUT).await?, &url) {
-            Ok(Answer::Report(report)) if is_complete(&report) => return Ok(Answer::Report(report)),
-            Ok(Answer::Report(report)) => Some(report),
-            Ok(Answer::Unsupported | Answer::Silent(_)) | Err(_) => None,
-        };
-        let from_members = parse_members(&get(dialer, &url, "/members", WAITING_TIMEOUT).await?)?;
-        Ok(Answer::Report(complete(partial, from_members)))
+        match parse(&get(dialer, &url, PATH, WAITING_TIMEOUT).await?, &url) {
+            Ok(Answer::Report(report)) if is_complete(&report) => Ok(Answer::Report(report)),
+            _ => parse_members(&get(dialer, &url, "/members", WAITING_TIMEOUT).await?).map(Answer::Report),
+        }
     })
     .await
 }
@@ -102,6 +98,7 @@ async fn get(
 
 fn parse(response: &Response<Bytes>, url: &str) -> Result<Answer, StartError> {
     match (response.status(), serde_json::from_slice(response.body())) {
+        // Balsa 0.1.7 reports unusable data with the second status.
         (StatusCode::OK | StatusCode::SERVICE_UNAVAILABLE, Ok(report)) => Ok(Answer::Report(report)),
         (StatusCode::OK | StatusCode::NOT_FOUND, _) => Ok(Answer::Unsupported),
         (status, _) => Err(format!("{url} responds with {status}").into()),
@@ -134,18 +131,4 @@ fn parse_members(response: &Response<Bytes>) -> Result<Report, StartError> {
 
 fn is_complete(report: &Report) -> bool {
     report.bootstrap.is_some() || report.running().is_some_and(|running| !running.members.is_empty())
-}
-
-/// Adds to the `partial` report of Balsa 0.1.3 what it says at `/members`. If the two disagree, the later one counts.
-fn complete(partial: Option<Report>, later: Report) -> Report {
-    let Some(mut report) = partial.filter(|report| report.name == later.name) else { return later };
-    match (&mut report.state, later.running()) {
-        (State::Runs(running), Some(more)) if running.cluster == more.cluster => {
-            running.members.clone_from(&more.members);
-            running.beginning.clone_from(&more.beginning);
-        }
-        (State::Empty | State::Incomplete, None) => report.bootstrap = later.bootstrap,
-        _ => return later,
-    }
-    report
 }

@@ -91,7 +91,7 @@ impl Waiter {
     }
 }
 
-/// An address can pass to another member while a name still resolves to it. Go etcd and Balsa 0.1.2 give no name.
+/// An address can pass to another member while a name still resolves to it. Go etcd gives no name.
 fn attribute<'a>(asked: &'a str, answer: Result<&'a Report, String>) -> Vec<Statement<'a>> {
     match answer {
         Ok(report) if !report.name.is_empty() && report.name.trim() != asked => {
@@ -102,10 +102,6 @@ fn attribute<'a>(asked: &'a str, answer: Result<&'a Report, String>) -> Vec<Stat
                 statements.push((&report.name, Ok(report)));
             }
             statements
-        }
-        // Balsa 0.1.2 accepts the answer of this member, so it starts first.
-        Ok(report) if report.name.is_empty() && report.is_ready_to_bootstrap() => {
-            vec![(asked, Err("its answer names no member; if this lasts, see its log or upgrade it".into()))]
         }
         answer => vec![(asked, answer)],
     }

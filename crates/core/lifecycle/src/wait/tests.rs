@@ -117,7 +117,6 @@ fn answer_counts_only_for_the_member_that_gave_it() {
         ("m3", empty(7), Waits("m2 is not ready: m3 answers at its address")),
         ("m3", runs(1, false, true), Waits("m2 is not ready")),
         ("m3", runs(1, true, true), Waits("has run before in the cluster of m3")),
-        ("", empty(7), Waits("names no member")),
         ("", runs(1, false, true), Does(Action::Bootstrap)),
     ] {
         let mut situation = situation(Files::Empty, &[answer]);

@@ -28,9 +28,8 @@ impl Note {
         }
         match message.reject_hint.0 {
             1 => Some(Note::Ask),
-            // Version 0.1.1 sends 5 if it is cut off, and 4 instead of 3 if it could lead.
-            2 | 5 => Some(Note::Unsure),
-            3 | 4 => Some(Note::Serving),
+            2 => Some(Note::Unsure),
+            3 => Some(Note::Serving),
             6 => Some(Note::Precaution),
             _ => None,
         }
