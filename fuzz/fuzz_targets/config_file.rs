@@ -1,5 +1,14 @@
 //! Loads arbitrary bytes as the configuration file. That must not panic, and a refusal must give a reason.
 #![no_main]
+// The server is a program, of which this target compiles a part.
+#![allow(dead_code, unused_imports)]
+
+#[path = "../../crates/server/src/config/mod.rs"]
+mod config;
+#[path = "../../crates/server/src/hints.rs"]
+mod hints;
+#[path = "../../crates/server/src/log/mod.rs"]
+mod log;
 
 use std::sync::LazyLock;
 
@@ -11,7 +20,7 @@ static FILE: LazyLock<NamedTempFile> = LazyLock::new(|| NamedTempFile::new().exp
 fuzz_target!(|input: &[u8]| {
     std::fs::write(FILE.path(), input).expect("the file is writable");
     let args = ["--config-file".into(), FILE.path().into()];
-    if let Err(exit) = server::config::load_settings(args.into_iter(), std::iter::empty()) {
+    if let Err(exit) = config::load(args.into_iter(), std::iter::empty()) {
         assert!(exit.status != 0 && !(exit.lines.is_empty() && exit.stderr.is_empty()));
     }
 });

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use golang::Url;
-use member::config::{ClusterState, Config, Settings, check};
+use member::config::{ClusterState, Config, check};
 use member::{Host, RunningMember};
 use tempfile::TempDir;
 
@@ -18,7 +18,7 @@ pub(crate) type SharedDir = Arc<OnceLock<TempDir>>;
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Builder {
-    config: Settings,
+    config: Config,
     /// The first invalid value, which the start reports.
     invalid: Option<String>,
     temporary: SharedDir,
@@ -45,7 +45,7 @@ impl Builder {
             event_loops: 2,
             ..Config::default()
         };
-        Builder { config: config.into(), invalid: None, temporary: SharedDir::default() }
+        Builder { config, invalid: None, temporary: SharedDir::default() }
     }
 
     /// Returns the settings of a new cluster with `size` members in this process, named `m1`, `m2` and so on.
@@ -108,48 +108,6 @@ impl Builder {
         self
     }
 
-    /// Lets the members follow a change of their addresses, like `--update-peer-urls`.
-    pub fn update_peer_urls(mut self, updates: bool) -> Builder {
-        self.config.update_peer_urls = updates;
-        self
-    }
-
-    /// Sets whether leadership and clients move away from sick members, like `--avoid-sick-members`.
-    pub fn avoid_sick_members(mut self, avoids: bool) -> Builder {
-        self.config.avoid_sick_members = avoids;
-        self
-    }
-
-    /// Makes the member lead only while no other can, like `--avoid-leadership`.
-    pub fn avoid_leadership(mut self, avoids: bool) -> Builder {
-        self.config.avoid_leadership = avoids;
-        self
-    }
-
-    /// Sets the history that stays when it nearly fills the quota, like `--auto-compaction-minimum`. `None` is `off`.
-    pub fn auto_compaction_minimum(mut self, minimum: Option<std::time::Duration>) -> Builder {
-        self.config.auto_compaction_minimum = minimum.map_or_else(|| "off".into(), golang::duration);
-        self
-    }
-
-    /// Sets whether a repeated login needs no hash, like `--password-cache`.
-    pub fn password_cache(mut self, is_enabled: bool) -> Builder {
-        self.config.password_cache = is_enabled;
-        self
-    }
-
-    /// Sets the patch number of the emulated version, like the 16 in `--emulated-version=3.5.16`.
-    pub fn emulated_patch(mut self, patch: u32) -> Builder {
-        self.config.emulated_patch = patch;
-        self
-    }
-
-    /// Permits a start on data with keys of the v2 API, like `--v2-deprecation=write-only-drop-data`. They are lost.
-    pub fn drop_v2_keys(mut self, drops: bool) -> Builder {
-        self.config.drop_v2_keys = drops;
-        self
-    }
-
     /// Adds limits on the space of prefixes, like `--prefix-quota`: `"/tenants/*/=25%"`.
     pub fn prefix_quota(mut self, limits: &str) -> Builder {
         self.config.prefix_quota.push(limits.into());
@@ -203,7 +161,7 @@ impl Builder {
         Ok(Member::new(running, endpoints, self.temporary.clone()))
     }
 
-    fn set<T>(mut self, value: Result<T, String>, set: impl FnOnce(&mut Settings, T)) -> Builder {
+    fn set<T>(mut self, value: Result<T, String>, set: impl FnOnce(&mut Config, T)) -> Builder {
         match value {
             Ok(value) => set(&mut self.config, value),
             Err(reason) => drop(self.invalid.get_or_insert(reason)),

@@ -32,9 +32,14 @@ pub use member::{End, Fatal};
 pub use proto;
 pub use running::Member;
 
+/// Compiles and runs the examples of the manual.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/embedding.md")]
+struct Manual;
+
 /// The settings for [`Builder::configure`]. Most fields have the name of a flag of `etcd`.
 ///
-/// These types get no new fields or variants. New settings are methods of [`Builder`].
+/// Later releases add fields and variants.
 pub mod config {
     pub use golang::{Scheme, Url};
     pub use member::config::{

@@ -1,10 +1,6 @@
 //! Discovery of members by DNS SRV records.
 
-mod hickory;
-
 use system::net::Resolver;
-
-pub use self::hickory::{lookup_error, records, resolver};
 
 /// Returns the client endpoints of the cluster in `domain`, those with TLS first. `name` distinguishes several clusters
 /// in one domain, and may be empty.

@@ -1,4 +1,4 @@
-//! # proto: etcd's protobuf messages and services
+//! # proto: etcd's protobuf messages
 //!
 //! The `.proto` files (names, numbers and types are etcd's), the code that `cargo generate` generates from them,
 //! and [`lenient`], which decodes what Go's protobuf library accepts. The crate depends on no other crate of the

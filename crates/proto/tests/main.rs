@@ -1,5 +1,4 @@
-//! The surface of the API, and the exported stubs.
+//! The surface of the API.
 
-mod frozen_stubs;
 mod parse;
 mod surface;

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use member::config::Settings;
+use member::config::Config;
 use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, Signal, sigaction};
 use signal_hook::consts::SIGBUS;
 
@@ -23,7 +23,7 @@ static TO_REPORTER: OnceLock<PipeWriter> = OnceLock::new();
 /// # Errors
 /// The process has no descriptor or thread left.
 #[allow(unsafe_code)]
-pub fn report(config: &Settings) -> io::Result<()> {
+pub fn report(config: &Config) -> io::Result<()> {
     let (mut reader, writer) = io::pipe()?;
     let _ = TO_REPORTER.set(writer);
     let (database, marker) = (config.db_path(), config.member_dir().join(member::BUS_ERROR_MARKER));

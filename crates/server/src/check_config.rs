@@ -6,13 +6,13 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use member::StartError;
-use member::config::Settings;
+use member::config::Config;
 
 use crate::config::{self, Exit};
 use crate::log::{self, Level};
 
 /// Reports the warnings and the first error on standard error, whatever outputs the member has.
-pub fn run(mut config: Settings) -> ExitCode {
+pub fn run(mut config: Config) -> ExitCode {
     // Standard error is always open.
     let _ = log::start(&log::Options {
         level: Level::Warn,
@@ -32,7 +32,7 @@ pub fn run(mut config: Settings) -> ExitCode {
     }
 }
 
-fn check(config: &Settings) -> Result<(), StartError> {
+fn check(config: &Config) -> Result<(), StartError> {
     if let Some(conflict) = config::port_conflicts(config).pop().filter(|_| !config.socket_reuse_port) {
         return Err(conflict.text.into());
     }

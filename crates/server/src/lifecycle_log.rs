@@ -4,7 +4,6 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use disk::{Disk, OsDisk};
-pub use member::lifecycle_log::{StartTimes, booted, closed, closing, fast_forwarded, ready, starting};
 use member::{BootstrapError, ClientTlsError, SelfSignedError};
 
 use crate::config::{Config, Discovery};

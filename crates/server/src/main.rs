@@ -1,8 +1,19 @@
-//! The `etcd` binary.
+//! The program `etcd`: flags and the configuration file, log outputs, signals, the limit of open files, and systemd.
+//! Only this crate ends the process. The member itself is in the crate `member`, and the proxies are in `proxy`.
+//!
+//! To run a member within another program, use the crate `balsa`. The tests in `tests/` start the binary.
+
+mod bus_error;
+mod check_config;
+mod config;
+mod hints;
+mod lifecycle_log;
+mod log;
+mod run;
+mod signals;
+mod system;
 
 use std::process::ExitCode;
-
-use server::{bus_error, check_config, config, lifecycle_log, log, run, signals};
 
 #[cfg(target_os = "linux")]
 #[global_allocator]
@@ -14,7 +25,7 @@ fn main() -> ExitCode {
     if let Some(status) = run::proxy(&std::env::args_os().skip(1).collect::<Vec<_>>()) {
         return ExitCode::from(status);
     }
-    let mut config = match config::load_settings(std::env::args_os().skip(1), std::env::vars_os()) {
+    let mut config = match config::load(std::env::args_os().skip(1), std::env::vars_os()) {
         Ok(config) => config,
         Err(exit) => return exit.end(),
     };
@@ -30,7 +41,7 @@ fn main() -> ExitCode {
         log::warning!("a bad sector would end this member without a log line", "error" = error.to_string());
     }
     let registry = config.discovery.clone();
-    let ended = run::run_settings(config);
+    let ended = run::run(config);
     if let Err(error) = &ended {
         lifecycle_log::failed(error.as_ref(), &registry);
     }

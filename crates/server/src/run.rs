@@ -2,7 +2,6 @@
 
 use std::sync::atomic::Ordering;
 
-use member::config::Settings;
 use member::{End, Fatal, Host, RunningMember, StartError};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -17,13 +16,6 @@ pub const SIGINT: i32 = 2;
 /// Runs a member until it receives a signal or is removed from the cluster. Returns the signal, or `None` if removed.
 /// A fatal error, such as a failed sync, ends the process.
 pub fn run(config: Config) -> Result<Option<i32>, StartError> {
-    run_settings(config.into())
-}
-
-/// Like [`run`], for the result of [`config::load_settings`].
-#[doc(hidden)]
-pub fn run_settings(config: Settings) -> Result<Option<i32>, StartError> {
-    log::take_over();
     cli::file_limit::raise();
     let on_fatal = match (config.members_file.is_empty(), config.auto_repair) {
         (false, _) => exit_unless_data_is_unusable,
@@ -70,7 +62,9 @@ fn exit(fatal: &Fatal) {
              If it is the only voter, run 'etcdutl salvage' with its data directory"
         );
     }
-    log::fatal!(fatal.what, "error" = &fatal.error)
+    log::write(&log::line!(Fatal, logger: "", fatal.what, "error" = &fatal.error));
+    log::flush();
+    std::process::exit(1)
 }
 
 /// Like [`exit`], but lets a member with a damaged database stop and repair itself.

@@ -1,9 +1,8 @@
-//! The program `etcd`, and the exports of the public crates.
+//! The program `etcd`.
 
 mod budgets;
 mod cluster;
 mod compat;
-mod frozen;
 mod gateway;
 mod harness;
 mod member;

@@ -24,12 +24,7 @@ pub fn generate(sources: &Path, out: &Path) -> Result<(), Box<dyn std::error::Er
     let mut bare = descriptors.clone();
     bare.file.iter_mut().for_each(|file| file.source_code_info = None);
     std::fs::write(out.join("descriptors.bin"), bare.encode_to_vec())?;
-    tonic_prost_build::configure()
-        .out_dir(out)
-        .server_mod_attribute(".", "#[cfg(feature = \"grpc\")]")
-        .client_mod_attribute(".", "#[cfg(feature = \"grpc\")]")
-        .build_transport(false)
-        .compile_fds_with_config(descriptors, config)?;
+    config.out_dir(out).compile_fds(descriptors)?;
     std::fs::write(out.join("SOURCES.fnv"), format!("{:016x}\n", fingerprint(&files)?))?;
     Ok(())
 }

@@ -15,7 +15,7 @@ use std::time::Duration;
 use node::Input;
 use proto::etcdserverpb as pb;
 use replica::{Database, FileJob, PinRequest};
-use settings::Settings;
+use settings::Config;
 use store::{Identity, Session, Store, StoreReader};
 use tokio::sync::{Notify, Semaphore, oneshot, watch};
 
@@ -87,7 +87,7 @@ impl Span for () {}
 
 /// The handle of a running member. It has no state of a handler or of a [`crate::Feature`].
 pub struct Engine {
-    config: Arc<Settings>,
+    config: Arc<Config>,
     id: u64,
     cluster_id: u64,
     version: &'static str,
@@ -136,7 +136,7 @@ pub struct Engine {
 impl Engine {
     /// Configuration.
     #[inline]
-    pub fn config(&self) -> &Arc<Settings> {
+    pub fn config(&self) -> &Arc<Config> {
         &self.config
     }
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use disk::PinnedDisk;
 use grpc::connections::Limits;
 use raft::RestoredState;
-use settings::{Config, Settings};
+use settings::Config;
 use store::Store;
 use wal::Wal;
 
@@ -16,7 +16,7 @@ use crate::peer::client::Dialer;
 
 /// The listeners and files of a member whose threads have not started.
 pub struct Opened {
-    pub config: Arc<Settings>,
+    pub config: Arc<Config>,
     pub listeners: Listeners,
     pub client_limits: Limits,
     pub peer_limits: Limits,

@@ -21,7 +21,7 @@ use grpc::server::{Intake, Server, Service, StreamHandler};
 use http::{HeaderValue, Method, Response, StatusCode, header};
 use parking_lot::Mutex;
 use serde_json::json;
-use settings::Settings;
+use settings::Config;
 use tokio::sync::{oneshot, watch};
 
 use crate::end::StartError;
@@ -55,7 +55,7 @@ pub struct Standby {
 
 impl Standby {
     /// Answers on the metrics ports of a stopped member, whose clients find closed ports. Must be called inside a runtime.
-    pub fn between_runs(mut config: Settings, reason: &str) -> Result<Standby, StartError> {
+    pub fn between_runs(mut config: Config, reason: &str) -> Result<Standby, StartError> {
         resources::resolve(&mut config);
         listeners::generate_certificates(&mut config)?;
         let (client_limits, _) = listeners::limits(&config, resources::connection_limits()?);

@@ -6,7 +6,7 @@ use lifecycle::{Event, RepairFailure, Step, Table};
 use membership::rescue::Approval;
 use membership::{Answer, Answers, History, List, Report, Running, State};
 use replica::{DataDirError, Finding};
-use settings::Settings;
+use settings::Config;
 use start::Error;
 
 use crate::steps::{event_of_run, event_of_start, flags_of};
@@ -121,7 +121,7 @@ fn wait(finding: Finding, repairs: bool, others: &str) -> &'static str {
 /// Executes the steps of the table as [`crate::steps::live`] does, without I/O.
 fn outcome(symptom: Symptom, flags: &str, others: &str) -> Vec<&'static str> {
     let members_file = if flags.contains('M') { "members".into() } else { String::new() };
-    let mut config = Settings { members_file, auto_bootstrap: flags.contains('B'), ..Settings::default() };
+    let mut config = Config { members_file, auto_bootstrap: flags.contains('B'), ..Config::default() };
     config.auto_repair = flags.contains('R');
     let attempt = match others {
         "alone" => Err(RepairFailure::Hopeless),

@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 
 use engine::Host;
 use engine::end::{End, Fatal, StartError};
-use settings::Settings;
+use settings::Config;
 use start::Error;
 use tokio::sync::{Notify, oneshot, watch};
 
@@ -37,7 +37,7 @@ impl RunningMember {
     ///
     /// # Errors
     /// The member cannot start. Nothing of it is left running.
-    pub async fn start(config: Settings, host: Host) -> Result<RunningMember, StartError> {
+    pub async fn start(config: Config, host: Host) -> Result<RunningMember, StartError> {
         // Dropped after the receivers, whose end tells the thread to stop.
         let mut thread = JoinOnDrop(None);
         let (stop, (phases, phase)) = (Arc::new(Notify::new()), watch::channel(Phase::default()));

@@ -8,7 +8,7 @@ use engine::{Host, Life};
 use lifecycle::{Event, Flags, Step, Table};
 use logging as log;
 use replica::Finding;
-use settings::Settings;
+use settings::Config;
 use start::{Error, Repairer, inspect, wait};
 use upkeep::{ApprovedRecovery, Recoveries, Stops};
 
@@ -20,7 +20,7 @@ use crate::wiring;
 const RESTART_PAUSE: Duration = Duration::from_secs(2);
 
 /// Runs a member until its table or its caller ends it. Fails if a start or a repair has ended it.
-pub fn live(config: Settings, host: Host, caller: &Caller) -> Result<End, Error> {
+pub fn live(config: Config, host: Host, caller: &Caller) -> Result<End, Error> {
     let mut runtime = Runtime::new(caller);
     let mut member = Member::new(config, host, caller);
     let mut step = Step::Inspect;
@@ -47,9 +47,9 @@ pub fn live(config: Settings, host: Host, caller: &Caller) -> Result<End, Error>
 
 /// What outlives the runs of a member.
 struct Member<'a> {
-    config: Settings,
+    config: Config,
     /// `config` with the members file of the last inspection.
-    current: Settings,
+    current: Config,
     host: Host,
     caller: &'a Caller,
     table: Table,
@@ -66,7 +66,7 @@ struct Member<'a> {
 }
 
 impl<'a> Member<'a> {
-    fn new(config: Settings, host: Host, caller: &'a Caller) -> Member<'a> {
+    fn new(config: Config, host: Host, caller: &'a Caller) -> Member<'a> {
         Member {
             table: Table::new(flags_of(&config)),
             current: config.clone(),
@@ -247,7 +247,7 @@ impl<'a> Member<'a> {
     }
 }
 
-pub(crate) fn flags_of(config: &Settings) -> Flags {
+pub(crate) fn flags_of(config: &Config) -> Flags {
     Flags {
         auto_repair: config.auto_repair,
         has_members_file: !config.members_file.is_empty(),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use engine::end::{End, StartError};
 use engine::{Hooks, Host, Life, lifecycle_log, listeners, resources};
 use service::{AuditLog, Member, Tokens, Tracer};
-use settings::Settings;
+use settings::Config;
 use start::Error;
 use upkeep::{Stops, Upkeep};
 
@@ -13,7 +13,7 @@ use upkeep::{Stops, Upkeep};
 ///
 /// # Errors
 /// The member would not start, or would serve nobody.
-pub async fn check(config: &Settings) -> Result<(), StartError> {
+pub async fn check(config: &Config) -> Result<(), StartError> {
     Tokens::new(config)?;
     AuditLog::check(&config.audit, service::PATHS)?;
     Upkeep::open(config).map_err(Error::from).map_err(Error::into_boxed)?;
@@ -23,7 +23,7 @@ pub async fn check(config: &Settings) -> Result<(), StartError> {
 
 /// Opens listeners and files, and starts the threads. Must be called inside a runtime.
 pub async fn start(
-    mut config: Settings,
+    mut config: Config,
     host: Host,
     stops: &Stops,
     is_move_accepted: bool,

@@ -4,7 +4,7 @@
 
 use golang::{Url, quote};
 
-use super::{EVENT_LOOPS_MAX, Settings, Side, auth_token};
+use super::{Config, EVENT_LOOPS_MAX, Side, auth_token};
 
 const ELECTION_MS_MAX: u64 = 50_000;
 
@@ -33,7 +33,7 @@ fn late(text: String) -> Problem {
 }
 
 /// Returns the problems of outputs and URLs, of the bootstrap, and all others. etcd checks its command line in between.
-pub fn problems(c: &Settings) -> [Vec<Problem>; 3] {
+pub fn problems(c: &Config) -> [Vec<Problem>; 3] {
     let [mut first, mut bootstrap, mut others]: [Vec<_>; 3] = Default::default();
     if c.audit.path.is_empty() && !c.audit.policy.is_empty() {
         first.push(flags("--audit-log-policy requires --audit-log"));
@@ -56,11 +56,11 @@ pub fn problems(c: &Settings) -> [Vec<Problem>; 3] {
 }
 
 /// Refuses the settings with which an embedded member would start, but not work as they say.
-pub fn embedded(c: &Settings) -> Result<(), String> {
+pub fn embedded(c: &Config) -> Result<(), String> {
     problems(c).into_iter().flatten().find_map(|problem| problem.embedded).map_or(Ok(()), Err)
 }
 
-fn check_urls(c: &Settings, problems: &mut Vec<Problem>) {
+fn check_urls(c: &Config, problems: &mut Vec<Problem>) {
     let check_bindable = |urls: &[Url], problems: &mut Vec<Problem>| {
         let bad = urls.iter().find(|u| !can_bind(u));
         problems.extend(bad.map(|u| flags(format!("expected IP in URL for binding ({u})"))));
@@ -92,7 +92,7 @@ fn can_bind(url: &Url) -> bool {
         || url.host_name().parse::<std::net::IpAddr>().is_ok()
 }
 
-fn check_bootstrap(c: &Settings, problems: &mut Vec<Problem>) {
+fn check_bootstrap(c: &Config, problems: &mut Vec<Problem>) {
     let methods =
         [!c.initial_cluster.is_empty(), !c.discovery.endpoints.is_empty(), !c.discovery_srv.is_empty()];
     if methods.iter().filter(|is_set| **is_set).count() > 1 {
@@ -107,7 +107,7 @@ fn check_bootstrap(c: &Settings, problems: &mut Vec<Problem>) {
     problems.extend(check_members_file(c).err().map(flags));
 }
 
-fn check_members_file(c: &Settings) -> Result<(), &'static str> {
+fn check_members_file(c: &Config) -> Result<(), &'static str> {
     if c.members_file.is_empty() {
         return if c.rescue_file.is_empty() { Ok(()) } else { Err("--rescue-file needs --members-file") };
     }
@@ -123,7 +123,7 @@ fn check_members_file(c: &Settings) -> Result<(), &'static str> {
     Ok(())
 }
 
-fn check_timing(c: &Settings, problems: &mut Vec<Problem>) {
+fn check_timing(c: &Config, problems: &mut Vec<Problem>) {
     const RULE: &str = "heartbeat_ms must be positive, and election_ms at least five times as long";
     let (heartbeat, election) = (c.heartbeat_ms, c.election_ms);
     if heartbeat == 0 {
@@ -146,7 +146,7 @@ fn check_timing(c: &Settings, problems: &mut Vec<Problem>) {
     }
 }
 
-fn check_features(c: &Settings, problems: &mut Vec<Problem>) {
+fn check_features(c: &Config, problems: &mut Vec<Problem>) {
     if c.event_loops > EVENT_LOOPS_MAX {
         let problem =
             flags(format!("--event-loops must be at most {EVENT_LOOPS_MAX}; 0 selects the default"));
@@ -169,7 +169,7 @@ fn check_features(c: &Settings, problems: &mut Vec<Problem>) {
     }
 }
 
-fn check_tls(c: &Settings, problems: &mut Vec<Problem>) {
+fn check_tls(c: &Config, problems: &mut Vec<Problem>) {
     let open_ports = c.auto_tls_conflicts().chain(Side::BOTH.into_iter().filter_map(|side| c.lacks_ca(side)));
     problems.extend(open_ports.map(|text| flags(&text).also_embedded(text)));
     let known = |v: &str| matches!(v, "" | "TLS1.2" | "TLS1.3");
@@ -191,7 +191,7 @@ fn check_tls(c: &Settings, problems: &mut Vec<Problem>) {
 }
 
 /// Checks for errors that etcd detects only when it starts.
-fn check_start(c: &Settings, problems: &mut Vec<Problem>) {
+fn check_start(c: &Config, problems: &mut Vec<Problem>) {
     if let Err(reason) = c.auto_compaction() {
         let problem = late(format!("error parsing CompactionRetention: {reason}"));
         problems.push(problem.also_embedded(format!("auto_compaction_retention: {reason}")));

@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use golang::{Url, quote};
 
-use super::{AutoCompaction, Config};
+use super::{AutoCompaction, Config, EmulatedVersion};
 
+/// The default of `--auto-compaction-minimum`, if there is a retention.
+const COMPACTION_MINIMUM: Duration = Duration::from_secs(300);
 /// Valid costs of bcrypt.
 pub const BCRYPT_COSTS: std::ops::RangeInclusive<u64> = 4..=31;
 /// Cost that replaces an invalid one.
@@ -15,6 +17,48 @@ pub const BCRYPT_COST: u32 = 10;
 pub const EVENT_LOOPS_MAX: u32 = 256;
 
 impl Config {
+    /// Returns the release whose checks apply to txns, if one is named.
+    pub fn emulated_release(&self) -> Option<golang::Release> {
+        let minor = match self.emulated_version {
+            EmulatedVersion::V3_5 => 5,
+            EmulatedVersion::V3_6 => 6,
+            EmulatedVersion::V3_7 => 7,
+        };
+        (self.emulated_patch > 0).then_some(golang::Release { minor, patch: self.emulated_patch })
+    }
+
+    /// Returns the time for which history stays even near the quota, or `None` if it never gives way.
+    ///
+    /// # Errors
+    /// `--auto-compaction-minimum` is invalid.
+    pub fn compaction_minimum(&self) -> Result<Option<Duration>, String> {
+        match self.auto_compaction_minimum.as_str() {
+            "" if matches!(self.auto_compaction(), Ok(AutoCompaction::Off)) => Ok(None),
+            "" => Ok(Some(COMPACTION_MINIMUM)),
+            "off" => Ok(None),
+            text => {
+                golang::parse_duration(text).ok().filter(|_| !text.starts_with('-')).map(Some).ok_or_else(
+                    || {
+                        format!(
+                            "--auto-compaction-minimum is {}; give a duration such as 5m, or off",
+                            golang::quote(text)
+                        )
+                    },
+                )
+            }
+        }
+    }
+
+    /// Returns whether a new cluster starts with authentication.
+    pub fn has_root_password(&self) -> bool {
+        !self.root_password.is_empty() || !self.root_password_file.is_empty()
+    }
+
+    /// Returns whether the advertised peer URLs are set. A member that has data does not need them.
+    pub fn has_own_peer_urls(&self) -> bool {
+        self.advertise_peer_urls != Config::default().advertise_peer_urls
+    }
+
     /// Sets the defaults of settings for which 0 means the default in etcd.
     pub fn replace_zeros(&mut self) {
         fn replace<T: Default + PartialEq>(value: &mut T, default: T) {

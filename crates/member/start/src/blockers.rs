@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use lifecycle::wait::{Blocker, Files, Restorable, Situation};
 use parking_lot::Mutex;
-use settings::{ClusterState, Settings};
+use settings::{ClusterState, Config};
 use store::Member;
 use upkeep::{BackupContent, BackupProbe};
 
@@ -22,7 +22,7 @@ pub(crate) fn unchecked() -> Blocker {
 
 /// Keeps the files, the backup and the blocker in `situation` up to date.
 pub(crate) async fn keep_updated(
-    config: &Settings,
+    config: &Config,
     situation: &Mutex<Situation>,
     backup: &BackupProbe,
 ) -> Infallible {
@@ -51,7 +51,7 @@ pub(crate) async fn keep_updated(
 }
 
 async fn find_blocker(
-    config: &Settings,
+    config: &Config,
     initial: &[Member],
     has_database: bool,
     backup: impl Future<Output = BackupContent>,
@@ -114,7 +114,7 @@ async fn inspect_backup(backup: &BackupProbe) -> BackupContent {
     content.unwrap_or_else(|| BackupContent::Unusable("no thread is available".into()))
 }
 
-fn restore_advice(config: &Settings, last_timeline: u64) -> String {
+fn restore_advice(config: &Config, last_timeline: u64) -> String {
     let file = config.redacted_flags.get("config-file").filter(|file| !file.is_empty());
     let settings = file.map_or("--help".into(), |file| format!("--config-file={file}"));
     let token = restore_token(last_timeline);
@@ -122,7 +122,7 @@ fn restore_advice(config: &Settings, last_timeline: u64) -> String {
 }
 
 /// An interrupted first start leaves a database without entries, which counts as none.
-pub(crate) fn files_without_log(config: &Settings) -> Files {
+pub(crate) fn files_without_log(config: &Config) -> Files {
     let has_entries = match super::open_read_only(config) {
         Ok(backend) => !store::Inspection::of(&backend).is_ok_and(|database| database.index == 0),
         Err(_) => config

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use engine::peer::client::Dialer;
 use engine::task::root_user;
 use logging as log;
-use settings::{ClusterState, Settings};
+use settings::{ClusterState, Config};
 use upkeep::members_file;
 
 use crate::{Error, Opener, discovery, initial_members, new_cluster, own_member, registry};
@@ -14,7 +14,7 @@ use crate::{Error, Opener, discovery, initial_members, new_cluster, own_member, 
 ///
 /// # Errors
 /// The member would not start, or could not follow its members file.
-pub async fn check(config: &Settings) -> Result<(), Error> {
+pub async fn check(config: &Config) -> Result<(), Error> {
     Dialer::new(config).map_err(Error::other)?;
     if !config.members_file.is_empty() {
         members_file::read(config).await.map_err(Error::other)?;

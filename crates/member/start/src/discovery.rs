@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use engine::peer::client::Dialer;
 use logging as log;
-use settings::{Config, Settings};
+use settings::Config;
 
 use crate::{Error, check_advertised, dns, initial_members, join, own_member, registry};
 
@@ -19,7 +19,7 @@ pub fn uses_registry(config: &Config) -> bool {
 }
 
 /// Fails if `--auto-bootstrap` is combined with a discovery service.
-pub fn refuse_auto_bootstrap(config: &Settings) -> Result<(), Error> {
+pub fn refuse_auto_bootstrap(config: &Config) -> Result<(), Error> {
     if config.auto_bootstrap && uses_registry(config) {
         return Err(Error::other(
             "--auto-bootstrap needs a list of members, and cannot use a discovery service; remove one of the two",
@@ -33,8 +33,8 @@ pub fn refuse_auto_bootstrap(config: &Settings) -> Result<(), Error> {
 ///
 /// # Errors
 /// The DNS records are missing or do not contain this member.
-pub async fn prepare(config: &Arc<Settings>) -> Result<Arc<Settings>, Error> {
-    let mut prepared = Settings::clone(config);
+pub async fn prepare(config: &Arc<Config>) -> Result<Arc<Config>, Error> {
+    let mut prepared = Config::clone(config);
     if uses_registry(config) {
         let mut urls: Vec<String> = config.advertise_peer_urls.iter().map(ToString::to_string).collect();
         urls.sort();
@@ -57,7 +57,7 @@ pub async fn prepare(config: &Arc<Settings>) -> Result<Arc<Settings>, Error> {
 /// # Errors
 /// See [`registry::Error`]. Also fails if two members have the same URL, or if this member was started before and has
 /// lost its files.
-pub async fn complete(prepared: &Arc<Settings>, dialer: &Dialer) -> Result<Arc<Settings>, Error> {
+pub async fn complete(prepared: &Arc<Config>, dialer: &Dialer) -> Result<Arc<Config>, Error> {
     if !uses_registry(prepared) {
         return Ok(prepared.clone());
     }
@@ -77,7 +77,7 @@ pub async fn complete(prepared: &Arc<Settings>, dialer: &Dialer) -> Result<Arc<S
 }
 
 /// Returns the configuration with the members of the discovery service. `own` must be among them with the same id.
-fn with_members(prepared: &Settings, own: &store::Member, cluster: String) -> Result<Settings, Error> {
+fn with_members(prepared: &Config, own: &store::Member, cluster: String) -> Result<Config, Error> {
     let mut urls: Vec<&str> = cluster.split(',').filter_map(|pair| Some(pair.split_once('=')?.1)).collect();
     let url_count = urls.len();
     urls.sort_unstable();
@@ -100,16 +100,16 @@ fn with_members(prepared: &Settings, own: &store::Member, cluster: String) -> Re
 mod tests {
     use super::*;
 
-    async fn single_member_config() -> Arc<Settings> {
+    async fn single_member_config() -> Arc<Config> {
         let url = |text| golang::Url::parse(text).unwrap();
-        let mut config = Settings::from(Config { name: "a".into(), ..Config::default() });
+        let mut config = Config { name: "a".into(), ..Config::default() };
         config.discovery.endpoints = vec!["http://registry:2379".into()];
         config.discovery.token = "tok".into();
         config.advertise_peer_urls = vec![url("http://h:2"), url("http://h:1")];
         prepare(&Arc::new(config)).await.unwrap()
     }
 
-    fn with_cluster(prepared: &Settings, cluster: &str) -> Result<Settings, String> {
+    fn with_cluster(prepared: &Config, cluster: &str) -> Result<Config, String> {
         let members = initial_members(prepared).unwrap();
         with_members(prepared, &members[0], cluster.into()).map_err(|error| error.to_string())
     }
@@ -119,7 +119,7 @@ mod tests {
         let config = single_member_config().await;
         assert_eq!(config.initial_cluster, "a=http://h:1,a=http://h:2");
         assert_eq!(config.initial_cluster_token, "tok");
-        let untouched = Arc::new(Settings::default());
+        let untouched = Arc::new(Config::default());
         assert!(Arc::ptr_eq(&prepare(&untouched).await.unwrap(), &untouched));
     }
 

@@ -12,7 +12,7 @@ use engine::task::releases::advice;
 use futures_util::future::join_all;
 use golang::{Release, TxnChecks};
 use logging as log;
-use settings::Settings;
+use settings::Config;
 use store::{Member, Store};
 
 use crate::old_peers::others;
@@ -22,7 +22,7 @@ use crate::{Error, RestoredMember};
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Checks the first start on the data of Go etcd.
-pub(crate) async fn check_switch(store: &Store, config: &Settings, dialer: &Dialer) -> Result<(), Error> {
+pub(crate) async fn check_switch(store: &Store, config: &Config, dialer: &Dialer) -> Result<(), Error> {
     let reader = store.reader();
     if !reader.is_auth_enabled() || !reader.admits_older_members() || crate::forces(config) {
         return Ok(());
@@ -34,7 +34,7 @@ pub(crate) async fn check_switch(store: &Store, config: &Settings, dialer: &Dial
 
 /// Checks a new member. It only warns if it cannot find out whether authentication is on, or if it is a learner, whose
 /// data is compared before it gets a vote.
-pub(crate) async fn check_join(members: &[Member], config: &Settings, dialer: &Dialer) -> Result<(), Error> {
+pub(crate) async fn check_join(members: &[Member], config: &Config, dialer: &Dialer) -> Result<(), Error> {
     let peers = others(members, config);
     let Some(release) = needed_release(config.emulated_release(), &releases(&peers, dialer).await) else {
         return Ok(());
@@ -53,7 +53,7 @@ pub(crate) async fn check_join(members: &[Member], config: &Settings, dialer: &D
 /// snapshot.
 pub(crate) async fn follow_peers(
     mut new: RestoredMember,
-    config: &Settings,
+    config: &Config,
     dialer: &Dialer,
 ) -> Result<RestoredMember, Error> {
     if config.emulated_release().is_some() {

@@ -8,7 +8,7 @@ use engine::opened::StartDurations;
 use engine::own_version;
 use logging as log;
 use replica::{Database, Ids, StartEnv, StartEvent};
-use settings::{Config, Settings};
+use settings::Config;
 use store::Store;
 
 /// Pause between attempts to open a database that another process has locked.
@@ -18,13 +18,13 @@ const LOCK_NOTICE: Duration = Duration::from_secs(10);
 
 /// The environment of a start in the server.
 pub struct Env<'a> {
-    config: &'a Settings,
+    config: &'a Config,
     waits_for_lock: bool,
     pub took: Cell<StartDurations>,
 }
 
 impl Env<'_> {
-    pub fn new(config: &Settings, waits_for_lock: bool) -> Env<'_> {
+    pub fn new(config: &Config, waits_for_lock: bool) -> Env<'_> {
         Env { config, waits_for_lock, took: Cell::default() }
     }
 }
@@ -186,7 +186,7 @@ fn defragment_if_due(backend: &mut Backend, config: &Config) -> Result<(), backe
     Ok(())
 }
 
-fn store_options(config: &Settings, ids: Ids) -> store::Options {
+fn store_options(config: &Config, ids: Ids) -> store::Options {
     let min_ttl_ms = (3 * u64::from(config.election_ticks())) / 2 * config.heartbeat_ms;
     store::Options {
         member_id: ids.member,

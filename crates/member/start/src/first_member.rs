@@ -18,7 +18,7 @@ use golang::Url;
 use grpc::http1::HttpHandler;
 use lifecycle::wait::CALLERS_MAX;
 use parking_lot::Mutex;
-use settings::{ClusterState, Settings};
+use settings::{ClusterState, Config};
 
 use crate::{Error, discovery, initial_members};
 
@@ -27,7 +27,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Fails if the member would bootstrap a cluster alone, although another cluster lists it.
 pub(crate) async fn listen(
-    config: &Settings,
+    config: &Config,
     dialer: &Dialer,
     listeners: &[BoundListener],
     standby: &Standby,

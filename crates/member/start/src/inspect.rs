@@ -6,11 +6,11 @@ use disk::{Disk, OsDisk};
 use engine::peer::client::Dialer;
 use engine::{Standby, listeners};
 use membership::rejoin;
-use settings::{ClusterState, Settings};
+use settings::{ClusterState, Config};
 use upkeep::{ApprovedRecovery, members_file, reports};
 
 /// Returns the settings for the next start.
-pub async fn current_settings(config: &Settings) -> Settings {
+pub async fn current_settings(config: &Config) -> Config {
     if config.members_file.is_empty() {
         return config.clone();
     }
@@ -23,7 +23,7 @@ pub async fn current_settings(config: &Settings) -> Settings {
 }
 
 /// Fails if a volume is not mounted that should have the missing database or log.
-pub fn check_volumes(config: &Settings) -> Result<(), String> {
+pub fn check_volumes(config: &Config) -> Result<(), String> {
     let places = [
         (config.snap_path(), OsDisk.exists(&config.db_path())),
         (config.wal_path(), wal::Wal::exists(&OsDisk, &config.wal_path())),
@@ -41,7 +41,7 @@ pub fn check_volumes(config: &Settings) -> Result<(), String> {
 }
 
 /// No member starts on half exchanged files. `etcdutl recover` also finishes the exchange of a salvage.
-pub async fn interrupted_recovery(config: &Settings) -> Option<ApprovedRecovery> {
+pub async fn interrupted_recovery(config: &Config) -> Option<ApprovedRecovery> {
     if !OsDisk.exists(&config.wal_path().join(wal::FENCE)) {
         return None;
     }
@@ -60,7 +60,7 @@ pub async fn interrupted_recovery(config: &Settings) -> Option<ApprovedRecovery>
 }
 
 /// Makes this member the only one of its cluster.
-pub async fn recover(config: &Settings, recovery: &ApprovedRecovery) -> Result<(), String> {
+pub async fn recover(config: &Config, recovery: &ApprovedRecovery) -> Result<(), String> {
     let ApprovedRecovery { approval, lost } = recovery;
     let _standby = Standby::between_runs(config.clone(), "this member is recovering the cluster").ok();
     let mut args =

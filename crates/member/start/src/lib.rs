@@ -42,7 +42,7 @@ use engine::peer::client::Dialer;
 use engine::peer::rpc_client::Cluster;
 use logging as log;
 use replica::{DataDir, DataDirError, Database, FirstStart, Ids, RestartOptions};
-use settings::{ClusterState, Config, Settings};
+use settings::{ClusterState, Config};
 use store::Version;
 use store::quota::Quota;
 
@@ -67,7 +67,7 @@ struct Opener {
 }
 
 /// Describes the files of a member.
-pub fn data_dir(disk: &Arc<dyn Disk>, config: &Settings) -> DataDir {
+pub fn data_dir(disk: &Arc<dyn Disk>, config: &Config) -> DataDir {
     let backup = &config.backup;
     let mut flags = upkeep::members_file::backup_flags(config);
     if !backup.url.is_empty() {
@@ -79,7 +79,7 @@ pub fn data_dir(disk: &Arc<dyn Disk>, config: &Settings) -> DataDir {
 
 impl Opener {
     /// Describes the files, without accessing the disk. See [`engine::Host::waits_for_lock`].
-    fn new(disk: &Arc<dyn Disk>, config: &Settings, waits_for_lock: bool) -> Opener {
+    fn new(disk: &Arc<dyn Disk>, config: &Config, waits_for_lock: bool) -> Opener {
         Opener { disk: disk.clone(), dir: data_dir(disk, config), waits_for_lock, is_move_accepted: false }
     }
 
@@ -94,7 +94,7 @@ impl Opener {
     /// The member cannot start. See also [`join::find`] and [`discovery::complete`].
     async fn first_start(
         &self,
-        config: &Arc<Settings>,
+        config: &Arc<Config>,
         dialer: &Dialer,
         listeners: &[BoundListener],
         standby: &Standby,
@@ -115,7 +115,7 @@ impl Opener {
     /// Like [`Opener::first_start`], with `--auto-bootstrap`. Answers other members on `listeners` while it waits.
     async fn auto_start(
         &self,
-        config: &Arc<Settings>,
+        config: &Arc<Config>,
         dialer: &Dialer,
         listeners: &[BoundListener],
         standby: &Standby,
@@ -153,7 +153,7 @@ impl Opener {
     ///
     /// # Errors
     /// The files cannot be used, or the cluster has members that this one would crash.
-    async fn restart(&self, config: &Arc<Settings>, dialer: &Dialer) -> Result<RestoredMember, Error> {
+    async fn restart(&self, config: &Arc<Config>, dialer: &Dialer) -> Result<RestoredMember, Error> {
         if discovery::uses_registry(config) {
             log::warning!(
                 "discovery token is ignored since cluster already initialized; valid logs are found",
@@ -178,14 +178,14 @@ impl Opener {
     }
 
     /// Creates the files. `joined` is the running cluster that the member joins.
-    fn create(&self, config: &Settings, joined: Option<Cluster>) -> Result<RestoredMember, Error> {
+    fn create(&self, config: &Config, joined: Option<Cluster>) -> Result<RestoredMember, Error> {
         let start = plan_first_start(config, joined.as_ref())?;
         self.create_as(config, start, joined.map(|cluster| cluster.members).unwrap_or_default())
     }
 
     fn create_as(
         &self,
-        config: &Settings,
+        config: &Config,
         start: FirstStart,
         remotes: Vec<store::Member>,
     ) -> Result<RestoredMember, Error> {
@@ -198,7 +198,7 @@ impl Opener {
         })
     }
 
-    async fn open(&self, config: &Settings, dialer: &Dialer) -> Result<RestoredMember, Error> {
+    async fn open(&self, config: &Config, dialer: &Dialer) -> Result<RestoredMember, Error> {
         let (env, initial) = (Env::new(config, self.waits_for_lock), initial_members(config));
         // With `--auto-bootstrap`, only the files tell whether the member has founded or joined.
         let has_joined =

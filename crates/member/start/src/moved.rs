@@ -2,7 +2,7 @@
 //! tell the two apart.
 
 use engine::peer::client::Dialer;
-use settings::Settings;
+use settings::Config;
 use store::Members;
 
 use crate::Error;
@@ -12,7 +12,7 @@ use crate::Error;
 ///
 /// # Errors
 /// [`Error::Moved`], if the member may be a copy.
-pub fn check(config: &Settings, id: u64, stored: &Members, dialer: &Dialer) -> Result<(), Error> {
+pub fn check(config: &Config, id: u64, stored: &Members, dialer: &Dialer) -> Result<(), Error> {
     if config.members_file.is_empty() {
         return Ok(());
     }
@@ -35,7 +35,7 @@ pub fn check(config: &Settings, id: u64, stored: &Members, dialer: &Dialer) -> R
 }
 
 /// Returns whether `urls` lead to this member, as far as its settings tell. Blocks to resolve names.
-pub(crate) fn is_at(config: &Settings, urls: &[String]) -> bool {
+pub(crate) fn is_at(config: &Config, urls: &[String]) -> bool {
     let advertised = Vec::from_iter(config.advertise_peer_urls.iter().map(ToString::to_string));
     !config.has_own_peer_urls()
         || advertised.iter().any(|url| urls.contains(url))

@@ -11,13 +11,13 @@ use engine::peer::client::Dialer;
 use engine::{Host, Standby, resources, task};
 use futures_util::future::LocalBoxFuture;
 use logging as log;
-use settings::{Config, Settings};
+use settings::Config;
 
 use crate::{Error, Opener, discovery};
 
 /// Calls `on_bound` between the listeners and the files. Must be called inside a runtime.
 pub fn open<'a>(
-    config: Arc<Settings>,
+    config: Arc<Config>,
     host: &'a Host,
     is_move_accepted: bool,
     on_bound: &'a mut dyn FnMut(),

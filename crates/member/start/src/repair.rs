@@ -18,7 +18,7 @@ use membership::{History, Relation};
 use raft::{Index, MemberId};
 use rand::seq::IndexedRandom as _;
 use replica::{CheckedCopy, Classify, Finding, Repair};
-use settings::{Config, Settings};
+use settings::Config;
 use upkeep::{Survey, members_file, reports};
 
 use crate::env::Env;
@@ -32,7 +32,7 @@ pub struct Repairer {
 
 impl Repairer {
     /// `damage` says what is wrong with the database. Must be called inside a runtime.
-    pub fn begin(config: &Settings, damage: &str) -> Repairer {
+    pub fn begin(config: &Config, damage: &str) -> Repairer {
         let reason = replica::without_advice(damage).to_owned();
         log::warning!("repairing the database with a copy from a quorum", "reason" = reason);
         // The next start reports a port that cannot be used.
@@ -46,7 +46,7 @@ impl Repairer {
     }
 
     /// Makes one attempt.
-    pub async fn attempt(&self, config: &Settings) -> Result<(), (RepairFailure, StartError)> {
+    pub async fn attempt(&self, config: &Config) -> Result<(), (RepairFailure, StartError)> {
         replace_database(config.clone(), self.history.as_ref()).await
     }
 }
@@ -56,7 +56,7 @@ fn local(error: impl Into<StartError>) -> (RepairFailure, StartError) {
 }
 
 async fn replace_database(
-    mut config: Settings,
+    mut config: Config,
     history: Option<&History>,
 ) -> Result<(), (RepairFailure, StartError)> {
     let begun = Instant::now();
@@ -112,7 +112,7 @@ async fn replace_database(
 
 /// Fails if the leader lacks what this member has committed. Only members with a members file report their logs.
 async fn check_history(
-    config: &Settings,
+    config: &Config,
     dialer: &Dialer,
     history: Option<&History>,
 ) -> Result<(), (RepairFailure, StartError)> {
@@ -151,5 +151,5 @@ async fn fetch(
     while let Some(chunk) = tokio::time::timeout(STALL_TIMEOUT, client::next_chunk(&mut body)).await? {
         file.write(&chunk?)?;
     }
-    Ok(repair.check(&Env::new(&config.clone().into(), false), file.finish()?, &agreed.digest)?)
+    Ok(repair.check(&Env::new(config, false), file.finish()?, &agreed.digest)?)
 }

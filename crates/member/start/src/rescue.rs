@@ -7,7 +7,7 @@ use disk::{Disk, OsDisk};
 use lifecycle::wait::Situation;
 use membership::List;
 use membership::rescue::{self, Approval};
-use settings::Settings;
+use settings::Config;
 use upkeep::members_file::{self, Attempts, RESCUE_PAUSE};
 
 /// All members must print the same token. It is new, because each restored cluster begins a timeline.
@@ -16,7 +16,7 @@ pub(crate) fn restore_token(last_timeline: u64) -> String {
 }
 
 pub(crate) async fn restore(
-    config: &Settings,
+    config: &Config,
     situation: &Situation,
     approval: Approval,
     timeline: u64,
@@ -45,7 +45,7 @@ pub(crate) struct Preview {
 }
 
 impl Preview {
-    pub(crate) async fn make(config: &Settings, situation: &Situation) -> Preview {
+    pub(crate) async fn make(config: &Config, situation: &Situation) -> Preview {
         let alone = salvage_args(config, situation);
         let with_backup = [alone.clone(), members_file::backup_flags(config)].concat();
         let error = match Preview::dry_run(config, with_backup).await {
@@ -69,7 +69,7 @@ impl Preview {
         }
     }
 
-    async fn dry_run(config: &Settings, args: Vec<String>) -> Result<Preview, String> {
+    async fn dry_run(config: &Config, args: Vec<String>) -> Result<Preview, String> {
         let dry = [args.clone(), vec!["--dry-run".into()]].concat();
         let [text, _] = match members_file::run_etcdutl(config, dry.clone(), std::env::temp_dir()).await {
             Ok(output) => output,
@@ -96,7 +96,7 @@ impl Preview {
 
 /// Salvages the files in place. The backup may have changed since the offer, and then the error is the new preview.
 pub(crate) async fn salvage(
-    config: &Settings,
+    config: &Config,
     situation: &Situation,
     approval: &Approval,
 ) -> Result<(), Preview> {
@@ -109,7 +109,7 @@ pub(crate) async fn salvage(
     members_file::run_rescue(config, args, approval).await.map_err(Preview::failed)
 }
 
-fn salvage_args(config: &Settings, situation: &Situation) -> Vec<String> {
+fn salvage_args(config: &Config, situation: &Situation) -> Vec<String> {
     // The listed members are empty. `etcdutl` calls all others that the files name.
     let listed = situation.own_list().into_iter().flat_map(List::entries);
     let lost = Vec::from_iter(listed.map(|listed| listed.name.as_str()));

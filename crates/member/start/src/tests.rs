@@ -12,7 +12,6 @@ use super::*;
 
 /// Opens or creates the files, without asking other members.
 pub fn boot(disk: &Arc<dyn Disk>, config: &Config, joined: Option<Cluster>) -> Result<RestoredMember, Error> {
-    let config = &Settings::from(config.clone());
     let files = Opener::new(disk, config, false);
     prepare_dirs(disk, config)?;
     if !files.exist() {

@@ -11,14 +11,14 @@ use lifecycle::wait::Files;
 use logging as log;
 use membership::{History, rejoin};
 use replica::Finding;
-use settings::Settings;
+use settings::Config;
 
 /// The files of a member, each with its inode, its length and the time of its last change.
 #[derive(PartialEq)]
 pub(crate) struct Listing(BTreeMap<PathBuf, (u64, u64, Option<SystemTime>)>);
 
 impl Listing {
-    pub(crate) fn of(config: &Settings) -> Listing {
+    pub(crate) fn of(config: &Config) -> Listing {
         let dirs = [config.member_dir(), config.snap_path(), config.wal_path()];
         let entries = dirs.into_iter().flat_map(std::fs::read_dir).flatten().flatten();
         // The waiting member writes this marker itself.
@@ -33,19 +33,19 @@ impl Listing {
 }
 
 /// Describes the files for the table.
-pub(crate) fn inspect(config: &Settings, finding: Finding) -> Files {
+pub(crate) fn inspect(config: &Config, finding: Finding) -> Files {
     let stored = super::database(&(Arc::new(OsDisk) as _), config).stored_findings().unwrap_or_default();
     Files::unusable(finding, &stored, read_history(config, finding))
 }
 
 /// Stores that the files have writes which the leader lacks. After a failure, the next round tries again.
-pub(crate) fn remember_conflict(config: &Settings) {
+pub(crate) fn remember_conflict(config: &Config) {
     let database = super::database(&(Arc::new(OsDisk) as _), config);
     let _ = database.update_log_status(|log_status| log_status.has_conflict = true);
 }
 
 /// Reads what the files with this `finding` still tell. Changes nothing.
-pub fn read_history(config: &Settings, finding: Finding) -> History {
+pub fn read_history(config: &Config, finding: Finding) -> History {
     let database = super::database(&(Arc::new(OsDisk) as _), config);
     let log = wal::LogScan::read(&OsDisk, &config.wal_path()).inspect_err(|error| {
         log::error!(
@@ -68,7 +68,7 @@ pub fn read_history(config: &Settings, finding: Finding) -> History {
 }
 
 /// Says what is missing for a new database and log beside the old ones.
-pub(crate) fn lack_of_space(config: &Settings) -> Option<String> {
+pub(crate) fn lack_of_space(config: &Config) -> Option<String> {
     let size = config.db_path().metadata().map_or(0, |file| file.len());
     // The first segments of a new log, and the growth of the database meanwhile.
     let log_bytes = |dir: &Path| 2 * OsDisk.volume(dir).segment_bytes();
@@ -84,7 +84,7 @@ pub(crate) fn lack_of_space(config: &Settings) -> Option<String> {
 }
 
 /// Moves the `judged` files of the removed member `id` away. Returns false if they are in use, or have changed.
-pub(crate) fn set_aside(config: &Settings, judged: &Listing, id: u64) -> Result<bool, String> {
+pub(crate) fn set_aside(config: &Config, judged: &Listing, id: u64) -> Result<bool, String> {
     // A rescue locks the directory. A member locks its database, and the segments of its log.
     let segments = judged.0.keys().filter(|path| path.extension().is_some_and(|kind| kind == "wal"));
     let mut wanted = vec![
@@ -117,12 +117,12 @@ pub(crate) fn set_aside(config: &Settings, judged: &Listing, id: u64) -> Result<
 }
 
 /// Completes a move that a crash has interrupted, if there is one.
-pub fn finish_setting_aside(config: &Settings) -> Result<(), String> {
+pub fn finish_setting_aside(config: &Config) -> Result<(), String> {
     rejoin::finish(&OsDisk, Path::new(&config.data_dir), &config.wal_path())
         .map_err(|error| failed_move(config, &error))
 }
 
-fn failed_move(config: &Settings, error: &std::io::Error) -> String {
+fn failed_move(config: &Config, error: &std::io::Error) -> String {
     format!(
         "cannot set the old files in {} aside: {error}; check that directory, or move them by hand",
         config.data_dir

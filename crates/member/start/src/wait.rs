@@ -16,7 +16,7 @@ use logging as log;
 use membership::{List, Listed};
 use parking_lot::Mutex;
 use replica::{Finding, FirstStart, Ids};
-use settings::{ClusterState, Settings};
+use settings::{ClusterState, Config};
 use store::Member;
 use tokio::time::sleep;
 use upkeep::members_file::{self, Attempts};
@@ -55,7 +55,7 @@ pub enum Outcome {
 
 /// What a wait needs.
 pub(crate) struct Wait<'a> {
-    pub config: &'a Settings,
+    pub config: &'a Config,
     pub obstacle: Obstacle<'a>,
     pub dialer: &'a Dialer,
     pub standby: &'a Standby,
@@ -146,7 +146,7 @@ impl Wait<'_> {
         list: Option<Result<List, String>>,
         listed_max: &mut usize,
         shared: &Shared,
-    ) -> Result<Settings, Error> {
+    ) -> Result<Config, Error> {
         let mut situation =
             Situation { list, new_cluster: None, others: Vec::new(), ..shared.situation.lock().clone() };
         let mut config = self.config.clone();
@@ -202,7 +202,7 @@ impl Wait<'_> {
 
 impl Rounds<'_> {
     /// Returns `None` when the members file has changed.
-    async fn run(&mut self, config: &Settings) -> Result<Option<Outcome>, StartError> {
+    async fn run(&mut self, config: &Config) -> Result<Option<Outcome>, StartError> {
         loop {
             let situation = tokio::select! {
                 situation = self.look_around(config) => situation,
@@ -228,7 +228,7 @@ impl Rounds<'_> {
     }
 
     /// Asks the others, and reads the rescue file.
-    async fn look_around(&self, config: &Settings) -> Situation {
+    async fn look_around(&self, config: &Config) -> Situation {
         let approval = match config.rescue_file.is_empty() {
             true => None,
             false => Some(members_file::read_approval(config).await),
@@ -262,7 +262,7 @@ impl Rounds<'_> {
     /// Returns `None` if the wait goes on.
     async fn execute(
         &mut self,
-        config: &Settings,
+        config: &Config,
         situation: &Situation,
         action: Action,
     ) -> Result<Option<Outcome>, StartError> {
@@ -362,7 +362,7 @@ impl Rounds<'_> {
     }
 }
 
-async fn read_list(config: &Settings) -> Option<Result<List, String>> {
+async fn read_list(config: &Config) -> Option<Result<List, String>> {
     match config.members_file.is_empty() {
         true => None,
         false => Some(members_file::read(config).await),
@@ -394,7 +394,7 @@ fn peer_handler(shared: Arc<Shared>) -> HttpHandler {
 
 /// Keeps a member alive that has failed with `error`, until it should try to start again. Clients find closed
 /// ports meanwhile. Must be called inside a runtime.
-pub async fn until_usable(config: &Settings, finding: Finding, error: &str) -> Result<Outcome, StartError> {
+pub async fn until_usable(config: &Config, finding: Finding, error: &str) -> Result<Outcome, StartError> {
     let mut files = Listing::of(config);
     let standby =
         Standby::between_runs(config.clone(), &format!("this member waits: {}", finding.summary()))?;

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use engine::end::StartError;
 use engine::{Engine, Feature};
 use objects::Remote;
-use settings::Settings;
+use settings::Config;
 use tokio::sync::Notify;
 
 use self::backup::Backup;
@@ -45,7 +45,7 @@ pub struct Upkeep {
 
 impl Upkeep {
     /// Checks the settings, and the files that they name.
-    pub fn open(config: &Settings) -> Result<Upkeep, StartError> {
+    pub fn open(config: &Config) -> Result<Upkeep, StartError> {
         Ok(Upkeep { backup_store: backup::open(&config.backup)? })
     }
 

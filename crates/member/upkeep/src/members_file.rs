@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use logging as log;
 use membership::List;
 use membership::rescue::Approval;
-use settings::Settings;
+use settings::Config;
 
 /// Interval at which the files are read, and the others are asked while something is amiss.
 pub const INTERVAL: Duration = Duration::from_secs(1);
@@ -28,13 +28,13 @@ async fn read_file(path: String) -> io::Result<Vec<u8>> {
 }
 
 /// Reads `--members-file`.
-pub async fn read(config: &Settings) -> Result<List, String> {
+pub async fn read(config: &Config) -> Result<List, String> {
     let bytes = read_file(config.members_file.clone()).await.map_err(|error| error.to_string());
     bytes.and_then(List::parse).map_err(|error| format!("{}: {error}", config.members_file))
 }
 
 /// Returns the settings that `--members-file` stands for.
-pub fn implied(config: &Settings, list: Option<&List>) -> Settings {
+pub fn implied(config: &Config, list: Option<&List>) -> Config {
     let mut config = config.clone();
     config.auto_bootstrap = true;
     config.initial_cluster = list.map(List::to_string).unwrap_or_default();
@@ -42,7 +42,7 @@ pub fn implied(config: &Settings, list: Option<&List>) -> Settings {
 }
 
 /// Reads `--rescue-file`, which may be missing.
-pub async fn read_approval(config: &Settings) -> Result<Approval, String> {
+pub async fn read_approval(config: &Config) -> Result<Approval, String> {
     let approval = match read_file(config.rescue_file.clone()).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Approval::default()),
         read => read.map_err(|error| error.to_string()).and_then(Approval::parse),
@@ -71,12 +71,12 @@ impl Attempts {
 }
 
 /// Returns the flag `name` of `etcdutl` with the `--wal-dir` of the member, if it has one.
-pub fn wal_flag(config: &Settings, name: &str) -> Option<String> {
+pub fn wal_flag(config: &Config, name: &str) -> Option<String> {
     (!config.wal_dir.is_empty()).then(|| format!("--{name}={}", config.wal_dir))
 }
 
 /// Returns the flags with which `recover` and `salvage` find the backup.
-pub fn backup_flags(config: &Settings) -> Vec<String> {
+pub fn backup_flags(config: &Config) -> Vec<String> {
     let backup = &config.backup;
     if backup.url.is_empty() {
         return Vec::new();
@@ -88,7 +88,7 @@ pub fn backup_flags(config: &Settings) -> Vec<String> {
 }
 
 /// Runs an approved rescue of the stopped member with `etcdutl`, so that it has the guards of one by hand.
-pub async fn run_rescue(config: &Settings, mut args: Vec<String>, approval: &Approval) -> Result<(), String> {
+pub async fn run_rescue(config: &Config, mut args: Vec<String>, approval: &Approval) -> Result<(), String> {
     args.extend(approval.flags.iter().cloned());
     log::warning!(
         "running etcdutl, as the rescue file orders; this takes as long as a copy of the data",
@@ -107,7 +107,7 @@ pub async fn run_rescue(config: &Settings, mut args: Vec<String>, approval: &App
 
 /// Runs `etcdutl` with access to the backup. Returns its standard output and its standard error.
 pub async fn run_etcdutl(
-    config: &Settings,
+    config: &Config,
     mut args: Vec<String>,
     temp_dir: PathBuf,
 ) -> Result<[String; 2], String> {

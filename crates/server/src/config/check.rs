@@ -6,7 +6,7 @@ use member::config::check;
 
 use super::flags::Draft;
 use super::source::Parsed;
-use super::{AuditMode, ClusterState, Metrics, Settings};
+use super::{AuditMode, ClusterState, Config, Metrics};
 use crate::log::{self, Format, Level};
 
 /// An error in the configuration, by how etcd reports it.
@@ -29,7 +29,7 @@ const DEFAULT_CLUSTER: &str = "default=http://localhost:2380";
 const RAFT_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 
 /// Validates the parsed values and returns the configuration. Adds warnings to `parsed.log_lines`.
-pub(super) fn validate(parsed: &mut Parsed, from_file: bool) -> Result<Settings, Vec<Problem>> {
+pub(super) fn validate(parsed: &mut Parsed, from_file: bool) -> Result<Config, Vec<Problem>> {
     let mut problems = Vec::new();
     derive_settings(parsed, from_file);
     if has_log(&parsed.draft.config) {
@@ -68,7 +68,7 @@ pub(super) fn validate(parsed: &mut Parsed, from_file: bool) -> Result<Settings,
 }
 
 /// Returns whether the member has started before.
-pub(super) fn has_log(config: &Settings) -> bool {
+pub(super) fn has_log(config: &Config) -> bool {
     let files = config.wal_path().read_dir();
     files.is_ok_and(|files| files.flatten().any(|file| file.path().extension() == Some("wal".as_ref())))
 }
@@ -82,7 +82,7 @@ fn derive_settings(parsed: &mut Parsed, from_file: bool) {
         && parsed.given.contains("listen-client-urls")
         && !parsed.given.contains("advertise-client-urls");
     let d = &mut parsed.draft;
-    let c = &mut d.config.exported;
+    let c = &mut d.config;
     let uses_srv = !c.discovery_srv.is_empty() || (!from_file && !c.discovery_srv_name.is_empty());
     let uses_discovery = uses_srv || !c.discovery.endpoints.is_empty();
     let is_default_cluster = c.initial_cluster.is_empty() || c.initial_cluster == DEFAULT_CLUSTER;
@@ -187,7 +187,7 @@ fn check_logging(draft: &mut Draft, problems: &mut Vec<Problem>) {
             problems.push(flags(
                 "--log-outputs requires a single file path when --log-rotate-config-json is defined",
             ));
-        } else if let Err(error) = log::rotation(&log.rotation_json) {
+        } else if let Err(error) = logging::rotation(&log.rotation_json) {
             problems.push(flags(error));
         }
     }

@@ -1,10 +1,10 @@
 //! Tests of the warnings and errors about a configuration file.
 use super::tests::{load_with, reason};
-use super::{Exit, Settings, flags_list};
+use super::{Config, Exit, flags_list};
 use crate::log::{Line, Value};
 
 /// Loads a file. Returns its path as well.
-fn load(text: &str) -> (String, Result<Settings, Exit>) {
+fn load(text: &str) -> (String, Result<Config, Exit>) {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, text).unwrap();
     let path = file.path().to_str().unwrap();
@@ -17,7 +17,7 @@ fn warnings(text: &str) -> Vec<String> {
         Some((_, Value::Text(text) | Value::Bare(text))) => text.clone(),
         _ => String::new(),
     };
-    let lines = load(text).1.map_or_else(|exit| exit.lines, |config| config.exported.log_lines);
+    let lines = load(text).1.map_or_else(|exit| exit.lines, |config| config.log_lines);
     lines
         .into_iter()
         .filter(|line| !field(line, "line").is_empty())
@@ -204,7 +204,7 @@ const CLIENT_TLS: &str =
 const PEER_TLS: &str =
     "listen-peer-urls: https://127.0.0.1:2\npeer-transport-security:\n  cert-file: c\n  key-file: k\n";
 
-fn refusal(loaded: Result<Settings, Exit>) -> String {
+fn refusal(loaded: Result<Config, Exit>) -> String {
     loaded.err().map(|exit| reason(&exit)).unwrap_or_default()
 }
 

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use golang::Url;
 
-use super::{EmulatedVersion, Settings};
+use super::{Config, EmulatedVersion};
 
 /// The configuration while it is being read, with values that are validated only at the end.
 #[derive(Clone, Debug)]
 pub(super) struct Draft {
-    pub config: Settings,
+    pub config: Config,
     pub log_level: String,
     pub log_format: String,
     pub logger: String,
@@ -30,7 +30,7 @@ pub(super) struct Draft {
 impl Default for Draft {
     fn default() -> Self {
         Draft {
-            config: Settings::default(),
+            config: Config::default(),
             log_level: "info".into(),
             log_format: "json".into(),
             logger: "zap".into(),

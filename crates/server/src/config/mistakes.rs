@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use golang::{Url, quote};
 
-use super::Settings;
+use super::Config;
 use super::assign::assign;
 use super::flags::{Draft, Field, Flag};
 use super::protections::Ignored;
@@ -188,7 +188,7 @@ pub(super) fn stray_argument(argument: &str, previous: Option<&Written>) -> Opti
 }
 
 /// Finds settings that cannot work together.
-pub(super) fn contradictions(config: &Settings) -> Vec<Mistake> {
+pub(super) fn contradictions(config: &Config) -> Vec<Mistake> {
     let mut found = port_conflicts(config);
     if config.initial_members().is_ok_and(|members| members.len() == 1) {
         let text = "this member is to join a cluster, but --initial-cluster lists no other; list all members there, or set \
@@ -199,7 +199,7 @@ pub(super) fn contradictions(config: &Settings) -> Vec<Mistake> {
 }
 
 /// Finds the listeners that need the same port.
-pub fn port_conflicts(config: &Settings) -> Vec<Mistake> {
+pub fn port_conflicts(config: &Config) -> Vec<Mistake> {
     let flags = [
         ("--listen-peer-urls", &config.listen_peer_urls),
         ("--listen-client-urls", &config.listen_client_urls),

@@ -19,6 +19,8 @@ mod file_tests;
 mod flags;
 mod flags_list;
 mod flags_old;
+#[cfg(test)]
+mod flags_page;
 mod help;
 mod mistakes;
 mod protections;
@@ -32,12 +34,12 @@ use std::process::ExitCode;
 
 use golang::quote;
 
-pub use help::{flags_markdown, version};
-pub use member::config::{
-    Audit, AuditMode, AutoCompaction, BALSA_VERSION, Backup, ClusterState, Config, Discovery, ETCD_VERSION,
-    EmulatedVersion, FeatureGates, GIT_SHA, GO_VERSION, Metrics, Tracing, auth_token, go_arch,
+use help::version;
+use member::config::{
+    AuditMode, BALSA_VERSION, ClusterState, ETCD_VERSION, EmulatedVersion, GIT_SHA, GO_VERSION, Metrics,
+    auth_token, features, go_arch,
 };
-use member::config::{Settings, features};
+pub use member::config::{Config, Discovery};
 
 use crate::hints;
 use crate::log::{self, Line};
@@ -84,36 +86,10 @@ impl Exit {
 ///
 /// # Errors
 /// The process must end: `--help` or `--version` was given, a flag or value is invalid, or the file cannot be read.
-/// A setting that is no field of [`Config`] must have its default.
 pub fn load(
     args: impl Iterator<Item = OsString>,
     env: impl Iterator<Item = (OsString, OsString)>,
 ) -> Result<Config, Exit> {
-    let mut settings = load_settings(args, env)?;
-    // Charts set the variables of the root password by default, which must not stop such a program.
-    if settings.has_root_password() {
-        settings.root_password.clear();
-        settings.root_password_file.clear();
-        settings.log_lines.push(log::line!(Warn, logger: "",
-            "the root password has no effect in this program; run 'etcdctl user add root' and 'etcdctl auth enable'"));
-    }
-    if std::mem::take(&mut settings.drop_v2_keys) {
-        settings.log_lines.push(log::line!(Warn, logger: "",
-            "--v2-deprecation has no effect in this program; to drop keys of the v2 API, start etcd once with it"));
-    }
-    settings.into_exported().ok_or_else(|| {
-        Exit::invalid_config(
-            "this program supports only the settings in `Config`; remove newer ones, or run etcd",
-        )
-    })
-}
-
-/// Like [`load`], but also accepts the settings that are no field of [`Config`].
-#[doc(hidden)]
-pub fn load_settings(
-    args: impl Iterator<Item = OsString>,
-    env: impl Iterator<Item = (OsString, OsString)>,
-) -> Result<Settings, Exit> {
     log::take_over();
     hints::forget();
     let args: Vec<String> = args.map(source::text).collect();
@@ -175,7 +151,7 @@ pub fn load_settings(
 }
 
 /// Returns the data directory, or its default.
-fn data_dir(config: &Settings) -> String {
+fn data_dir(config: &Config) -> String {
     if config.data_dir.is_empty() { format!("{}.etcd", config.name) } else { config.data_dir.clone() }
 }
 

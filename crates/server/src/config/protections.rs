@@ -5,7 +5,7 @@
 
 use std::path::{Path, absolute};
 
-use member::config::{Settings, Side};
+use member::config::{Config, Side};
 
 use super::flags::Draft;
 use crate::log::{self, Line};
@@ -25,7 +25,7 @@ pub(super) struct Ignored {
 
 /// Uses an ignored root password. A start cannot fail instead, because only a running member knows whether its cluster has
 /// served, and so needs none.
-pub(super) fn keep_root_password(ignored: &[Ignored], config: &mut Settings) -> Option<Line> {
+pub(super) fn keep_root_password(ignored: &[Ignored], config: &mut Config) -> Option<Line> {
     if config.has_root_password() {
         return None;
     }
@@ -39,7 +39,7 @@ pub(super) fn keep_root_password(ignored: &[Ignored], config: &mut Settings) -> 
 }
 
 /// Returns an error for each setting whose protection is missing. `config.data_dir` is still empty if nothing has set it.
-pub(super) fn missing(ignored: &[Ignored], config: &Settings) -> Vec<String> {
+pub(super) fn missing(ignored: &[Ignored], config: &Config) -> Vec<String> {
     let errors = ignored.iter().filter_map(|Ignored { source, remedy, asked, .. }| {
         let effect = open_port(&asked.config, config).or_else(|| wrong_beginning(&asked.config, config))?;
         Some(format!("{source} is ignored, so {effect}; {remedy}, or remove it"))
@@ -50,7 +50,7 @@ pub(super) fn missing(ignored: &[Ignored], config: &Settings) -> Vec<String> {
     errors
 }
 
-fn open_port(asked: &Settings, config: &Settings) -> Option<String> {
+fn open_port(asked: &Config, config: &Config) -> Option<String> {
     for side in Side::BOTH.into_iter().filter(|side| config.listens_with_tls(*side)) {
         let (asked, used) = (asked.tls_files(side), config.tls_files(side));
         let admitted = if asked.requires_client_certificate() && !used.requires_client_certificate() {
@@ -68,14 +68,14 @@ fn open_port(asked: &Settings, config: &Settings) -> Option<String> {
     }
 
     let limits_hosts =
-        |config: &Settings| config.host_whitelist.iter().any(|host| host != "*" && !host.is_empty());
+        |config: &Config| config.host_whitelist.iter().any(|host| host != "*" && !host.is_empty());
     let mut urls = config.listen_client_urls.iter().chain(&config.listen_client_http_urls);
     let is_open = limits_hosts(asked) && !limits_hosts(config) && urls.any(|url| !url.scheme.is_secure());
     is_open.then(|| "the client port would admit requests for any host".into())
 }
 
 /// A member that has data in the directory in effect has always used that one.
-fn wrong_beginning(asked: &Settings, config: &Settings) -> Option<String> {
+fn wrong_beginning(asked: &Config, config: &Config) -> Option<String> {
     let mut used = config.clone();
     used.data_dir = super::data_dir(config);
     let is_other =

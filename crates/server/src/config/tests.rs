@@ -5,21 +5,24 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use super::flags::{self, Status};
 use super::flags_list;
+use member::config::{Audit, AutoCompaction};
+
+use super::flags_page::flags_markdown;
 use super::*;
 use crate::log::{Format, Level};
 
-pub(super) fn load_with(args: &[&str], env: &[(&str, &str)]) -> Result<Settings, Exit> {
-    load_settings(
+pub(super) fn load_with(args: &[&str], env: &[(&str, &str)]) -> Result<Config, Exit> {
+    super::load(
         args.iter().map(OsString::from),
         env.iter().map(|(n, v)| (OsString::from(n), OsString::from(v))),
     )
 }
 
-fn load_valid(args: &[&str]) -> Settings {
+fn load_valid(args: &[&str]) -> Config {
     load_with(args, &[]).unwrap_or_else(|exit| panic!("{args:?}: {exit:?}"))
 }
 
-fn from_file(text: &str) -> Result<Settings, Exit> {
+fn from_file(text: &str) -> Result<Config, Exit> {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("etcd.yaml");
     std::fs::write(&path, text).unwrap();
@@ -44,7 +47,7 @@ fn warnings(config: &Config) -> Vec<String> {
 }
 
 /// Runs `run` on the input of each row of a table, and compares exit status and error text with those of etcd.
-fn golden(text: &str, run: impl Fn(&str) -> Result<Settings, Exit>) {
+fn golden(text: &str, run: impl Fn(&str) -> Result<Config, Exit>) {
     let mut wrong = Vec::new();
     for row in text.lines().filter(|l| !l.starts_with('#')) {
         let cells: Vec<_> = row.split('\t').collect();
@@ -103,8 +106,7 @@ fn defaults_are_those_of_etcd() {
         redacted_flags: config.redacted_flags.clone(),
         ..Config::default()
     };
-    assert_eq!(config, Settings::from(expected.clone()));
-    assert_eq!(load(std::iter::empty(), std::iter::empty()).unwrap(), expected);
+    assert_eq!(config, expected);
 }
 
 #[test]
@@ -551,7 +553,7 @@ fn history_gives_way_by_default_only_with_a_retention() {
         );
     }
     for wrong in ["5", "-1m", "on"] {
-        let settings = Settings { auto_compaction_minimum: wrong.into(), ..Settings::default() };
+        let settings = Config { auto_compaction_minimum: wrong.into(), ..Config::default() };
         assert!(settings.compaction_minimum().unwrap_err().contains("such as 5m, or off"));
     }
 

@@ -1,11 +1,6 @@
 //! The log outputs of the program, in the format of Go's zap, which tools and operators of etcd expect.
 //!
-//! Call [`start`] once, then use the macros `debug!`, `info!`, `warning!`, `error!` and `fatal!`:
-//!
-//! ```
-//! let urls = vec!["http://127.0.0.1:2379"];
-//! server::log::info!("configuring client listeners", "listen-client-urls" = urls);
-//! ```
+//! Call [`start`] once, then use the macros of the crate `logging`.
 //!
 //! Field names are etcd's; they are quoted because they contain dashes. A disabled level costs one atomic load. Before
 //! `start`, lines are written to standard error as JSON. Timestamps are local. Never log passwords, tokens or values
@@ -23,7 +18,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Instant, SystemTime};
 
 pub use logging::{
-    Format, Level, Line, Options, REMOVED, Rotation, Value, line, rotation, without_passwords,
+    Format, Level, Line, Options, REMOVED, Value, error, info, line, warning, without_passwords,
 };
 use parking_lot::Mutex;
 
@@ -126,12 +121,7 @@ fn with_seccomp_hint(line: &Line) -> Cow<'_, Line> {
 }
 
 /// Registers a function with which [`flush`] also flushes another log. Its argument is the deadline.
-pub fn set_flush_hook(flush_other: fn(Instant)) {
-    add_flush_hook(Arc::new(flush_other));
-}
-
-/// Like [`set_flush_hook`], with a closure.
-pub(crate) fn add_flush_hook(flush_other: FlushHook) {
+pub fn add_flush_hook(flush_other: FlushHook) {
     FLUSH_HOOKS.lock().push(flush_other);
 }
 
@@ -142,50 +132,3 @@ pub fn flush() {
     hooks.iter().for_each(|flush_other| flush_other(deadline));
     OUTPUTS.get().into_iter().flat_map(|outputs| &outputs.queues).for_each(|queue| queue.flush(deadline));
 }
-
-/// Writes a line if its level is enabled. The fields are evaluated only then.
-#[macro_export]
-#[doc(hidden)]
-macro_rules! log_write {
-    ($level:ident, logger: $logger:expr, $($rest:tt)*) => {
-        if $crate::log::enabled($crate::log::Level::$level) {
-            $crate::log::write(&$crate::log::line!($level, logger: $logger, $($rest)*));
-        }
-    };
-    ($level:ident, $($rest:tt)*) => { $crate::log_write!($level, logger: "", $($rest)*) };
-}
-
-/// Logs details for developers. Disabled by default.
-#[macro_export]
-#[doc(hidden)]
-macro_rules! log_debug { ($($rest:tt)*) => { $crate::log_write!(Debug, $($rest)*) }; }
-
-/// Logs normal operation.
-#[macro_export]
-#[doc(hidden)]
-macro_rules! log_info { ($($rest:tt)*) => { $crate::log_write!(Info, $($rest)*) }; }
-
-/// Logs something that an operator should check.
-#[macro_export]
-#[doc(hidden)]
-macro_rules! log_warning { ($($rest:tt)*) => { $crate::log_write!(Warn, $($rest)*) }; }
-
-/// Logs a failed operation.
-#[macro_export]
-#[doc(hidden)]
-macro_rules! log_error { ($($rest:tt)*) => { $crate::log_write!(Error, $($rest)*) }; }
-
-/// Writes a line and exits the process with status 1.
-#[macro_export]
-#[doc(hidden)]
-macro_rules! log_fatal {
-    ($($rest:tt)*) => {{
-        $crate::log_write!(Fatal, $($rest)*);
-        $crate::log::flush();
-        std::process::exit(1)
-    }};
-}
-
-pub use crate::{
-    log_debug as debug, log_error as error, log_fatal as fatal, log_info as info, log_warning as warning,
-};

@@ -14,7 +14,7 @@ use replica::{
     Applier, BufferLimits, Consensus, ControlJob, FileJob, Ids, LogJob, LogWriter, Retention, SnapshotFiles,
     Stage,
 };
-use settings::Settings;
+use settings::Config;
 use store::lease::ClockOptions;
 use store::{Store, StoreReader};
 use tokio::sync::{Notify, Semaphore, watch};
@@ -58,7 +58,7 @@ pub struct Hooks {
 
 /// What exists before the threads of a member start.
 pub struct Parts {
-    pub config: Arc<Settings>,
+    pub config: Arc<Config>,
     pub host: Host,
     pub disk: Arc<PinnedDisk>,
     pub database: replica::Database,
@@ -385,7 +385,7 @@ fn snapshot_files(parts: &Parts, snapshot_index: Index) -> SnapshotFiles {
     files
 }
 
-fn node_config(config: &Settings, id: u64, snapshot_index: Index) -> node::Config {
+fn node_config(config: &Config, id: u64, snapshot_index: Index) -> node::Config {
     let ticks = |time: Duration| {
         u64::try_from(time.as_nanos().div_ceil(config.tick().as_nanos().max(1))).unwrap_or(u64::MAX)
     };

@@ -351,7 +351,7 @@ mod tests {
     #[test]
     fn long_proposals_are_limited_to_one_gibibyte_in_total() {
         let budget =
-            Semaphore::new(crate::resources::Budgets::new(&settings::Settings::default()).proposals / 1024);
+            Semaphore::new(crate::resources::Budgets::new(&settings::Config::default()).proposals / 1024);
         let mut reserved: Vec<_> = (0..1024).map(|_| reserve(&budget, 1 << 20).unwrap()).collect();
         assert_eq!(reserve(&budget, LARGE_PROPOSAL_BYTES).err(), Some(status::TOO_MANY_REQUESTS));
         assert!(matches!(reserve(&budget, LARGE_PROPOSAL_BYTES - 1), Ok(None)));

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
-use settings::Settings;
+use settings::Config;
 use store::{Member, Members};
 
 /// The URLs that flags name. Empty without `--update-peer-urls`.
@@ -24,7 +24,7 @@ pub struct Addresses {
 }
 
 impl Addresses {
-    pub fn new(config: &Settings, id: u64, members: &Members) -> Addresses {
+    pub fn new(config: &Config, id: u64, members: &Members) -> Addresses {
         let text = |urls: &[golang::Url]| Vec::from_iter(urls.iter().map(ToString::to_string));
         let is_own = |urls: &[String]| initial::same_urls(urls, &text(&config.advertise_peer_urls));
         let listed = initial::parse(&config.initial_cluster).unwrap_or_default();

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use node::{Input, TURNS_PER_TICK};
-use settings::Settings;
+use settings::Config;
 use tokio::io::AsyncReadExt;
 
 use super::client::{Dialer, Error};
@@ -31,7 +31,7 @@ pub struct FailureDetector {
 
 impl FailureDetector {
     /// Returns `None` if early elections are turned off.
-    pub fn new(config: &Settings, leadership: &Arc<Leadership>) -> Option<FailureDetector> {
+    pub fn new(config: &Config, leadership: &Arc<Leadership>) -> Option<FailureDetector> {
         (config.fast_failover && config.avoid_sick_members && config.pre_vote).then(|| FailureDetector {
             leadership: leadership.clone(),
             turn: config.tick() / TURNS_PER_TICK,
@@ -101,7 +101,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_a_port_without_a_listener_is_evidence() {
-        let (dialer, socket) = (Dialer::new(&Settings::default()).unwrap(), TcpSocket::new_v4().unwrap());
+        let (dialer, socket) = (Dialer::new(&Config::default()).unwrap(), TcpSocket::new_v4().unwrap());
         socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
         let url = format!("http://{}", socket.local_addr().unwrap());
         assert!(refuses(&dialer, &url).await);

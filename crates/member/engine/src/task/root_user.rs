@@ -9,7 +9,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use logging as log;
 use node::Precondition;
 use proto::etcdserverpb as pb;
-use settings::Settings;
+use settings::Config;
 use store::AuthState;
 use store::auth::ROOT;
 
@@ -30,7 +30,7 @@ enum Step {
 }
 
 /// Refuses a root password that cannot be used. Only a member without data must pass this check.
-pub fn check(config: &Settings) -> Result<(), String> {
+pub fn check(config: &Config) -> Result<(), String> {
     if config.has_root_password() { read_password(config).map(drop) } else { Ok(()) }
 }
 
@@ -138,7 +138,7 @@ async fn hash_password(engine: &Engine) -> Result<String, Status> {
     engine.background().run(hash).await.ok_or(status::STOPPED)?.map_err(Status::unknown)
 }
 
-fn read_password(config: &Settings) -> Result<String, String> {
+fn read_password(config: &Config) -> Result<String, String> {
     let path = &config.root_password_file;
     if path.is_empty() {
         return parse_password(&config.root_password).map_err(|reason| format!("--root-password: {reason}"));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use settings::Settings;
+use settings::Config;
 
 /// Reads the backup. Blocks.
 pub type BackupProbe = Arc<dyn Fn() -> BackupContent + Send + Sync>;
@@ -19,7 +19,7 @@ pub enum BackupContent {
 }
 
 /// Returns a probe of the backup in `config`.
-pub fn backup_probe(config: &Settings) -> BackupProbe {
+pub fn backup_probe(config: &Config) -> BackupProbe {
     let config = config.backup.clone();
     let has_seen_history = AtomicBool::new(false);
     Arc::new(move || match super::last_timeline(&config) {

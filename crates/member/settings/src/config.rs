@@ -1,5 +1,5 @@
-//! The settings that other programs see. They may list all fields and variants, so these types are frozen. New settings
-//! belong in `settings.rs`.
+//! The settings of a member, and their defaults.
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -11,6 +11,7 @@ use super::features::FeatureGates;
 /// The configuration of a member. `Config::default()` has etcd's defaults.
 ///
 /// Fields have the values that were configured, so 0 may mean "use the default". Methods return the effective values.
+/// Later releases add fields, so begin with the default, and change what you need.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Config {
     // --- member ---
@@ -186,6 +187,36 @@ pub struct Config {
     pub auto_defrag: bool,
     /// Defragment the database at the start if this frees at least this many megabytes. 0 disables this.
     pub bootstrap_defrag_threshold_megabytes: u64,
+
+    // --- only in Balsa ---
+    /// Whether a member without data asks the others whether to found a cluster, to join one, or to wait.
+    pub auto_bootstrap: bool,
+    /// The history that a compaction near the quota leaves: a duration, `off`, or empty for the default.
+    pub auto_compaction_minimum: String,
+    /// Whether this member leads only while no other can.
+    pub avoid_leadership: bool,
+    /// Whether clients and the leadership move away from a member whose disk, links or process fail.
+    pub avoid_sick_members: bool,
+    /// Whether the program only checks these settings.
+    pub check_config: bool,
+    /// Whether the first start on the data of Go etcd may drop keys of the v2 API.
+    pub drop_v2_keys: bool,
+    /// The patch number of the emulated version, or 0 if none is named.
+    pub emulated_patch: u32,
+    /// The file that lists the wanted members, or empty.
+    pub members_file: String,
+    /// Whether a password that was just verified is accepted again without a hash.
+    pub password_cache: bool,
+    /// Limits on the space of prefixes, as lists of `PATTERN=LIMIT`.
+    pub prefix_quota: Vec<String>,
+    /// The file in which a person accepts a rescue, or empty.
+    pub rescue_file: String,
+    /// The password with which a new cluster creates the user root, or empty.
+    pub root_password: String,
+    /// The file that has this password, or empty. It takes precedence over `root_password`.
+    pub root_password_file: String,
+    /// Whether members find each other at the peer URLs in their flags, and store those.
+    pub update_peer_urls: bool,
 
     // --- unsafe ---
     /// Start a single-member cluster from existing data.
@@ -528,6 +559,20 @@ impl Default for Config {
             downgrade_check_time: ms(5_000),
             auto_defrag: true,
             bootstrap_defrag_threshold_megabytes: 0,
+            auto_bootstrap: false,
+            auto_compaction_minimum: String::new(),
+            avoid_leadership: false,
+            avoid_sick_members: true,
+            check_config: false,
+            drop_v2_keys: false,
+            emulated_patch: 0,
+            members_file: String::new(),
+            password_cache: true,
+            prefix_quota: Vec::new(),
+            rescue_file: String::new(),
+            root_password: String::new(),
+            root_password_file: String::new(),
+            update_peer_urls: false,
             force_new_cluster: false,
             unsafe_no_fsync: false,
             log_lines: Vec::new(),
