@@ -13,12 +13,9 @@ const ETCDCTL: &str = env!("CARGO_BIN_EXE_etcdctl");
 #[cfg(target_os = "linux")]
 #[test]
 fn endless_value_is_refused_before_it_fills_the_memory() {
-    for start in [r#"{"keys":[{"key":"a","value":""#, r#"{"header":[["#] {
-        let script = format!(
-            r#"ulimit -d 60000; {{ printf '{start}'; tr '\0' '[' < /dev/zero; }} | etcdctl import -"#
-        );
-        Shell::balsa().check(&script, 3, &["line 1: the value does not fit in memory"]);
-    }
+    let script =
+        r#"ulimit -d 400000; { printf '{"keys":[{"value":"'; tr '\0' v < /dev/zero; } | etcdctl import -"#;
+    Shell::balsa().check(script, 3, &["line 1, column", "the entry is larger than 64 MiB"]);
 }
 
 /// A shell with one member, whose limits are lower than the batches of an import.
@@ -173,7 +170,11 @@ fn check_export(sh: &Shell) {
     assert_eq!(sh.run("cat x.json"), expected);
 
     let revision = sh.revision();
-    sh.check("sed '3s/,$//' x.json | etcdctl import --replace-prefix x/ y/", 3, &["line 3", "comma"]);
+    sh.check(
+        "sed '3s/,$//' x.json | etcdctl import --replace-prefix x/ y/",
+        3,
+        &["line 4, column 3", "expected `,`"],
+    );
     sh.check("etcdctl import x.json --replace-prefix z/ y/", 3, &["line 2", "does not begin with z/"]);
     sh.check("etcdctl import --replace-prefix x/ - < x.json", 128, &["two prefixes"]);
     sh.check("etcdctl import --replace-prefix x/ --dry-run x.json", 128, &["two prefixes"]);

@@ -177,19 +177,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("diagnosis", &["client", "golang", "load", "proto", "tls"]),
     (
         "revert",
-        &[
-            "client",
-            "golang",
-            "kubernetes",
-            "load",
-            "restore",
-            "store",
-            "mvcc",
-            "backend",
-            "disk",
-            "proto",
-            "system",
-        ],
+        &["client", "golang", "kubernetes", "load", "restore", "store", "mvcc", "backend", "disk", "proto"],
     ),
     (
         "console",

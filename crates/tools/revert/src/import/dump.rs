@@ -5,6 +5,7 @@ use bytes::Bytes;
 use kubernetes::printable_line;
 
 use super::entry::Entry;
+use super::input::Position;
 use crate::Neighbours;
 use crate::spool::{Spool, Stored};
 
@@ -35,7 +36,8 @@ pub(super) struct Record {
     pub key: Range<usize>,
     pub value: Stored,
     pub has_lease: bool,
-    line: usize,
+    /// Where the entry begins in the file.
+    at: Position,
 }
 
 impl Dump {
@@ -69,14 +71,14 @@ impl<'a> Builder<'a> {
         }
     }
 
-    pub fn add(&mut self, entry: &Entry<'_>, line: usize) -> Result<(), String> {
+    pub fn add(&mut self, entry: &Entry<'_>, at: Position) -> Result<(), String> {
         let (old, new): (&[u8], &[u8]) = match &self.options.replace_prefix {
             Some((old, new)) => (old, new),
             None => (b"", b""),
         };
         let Some(rest) = entry.key.strip_prefix(old) else {
             return Err(format!(
-                "line {line}: the key {} does not begin with {}; correct --replace-prefix, or export only that prefix",
+                "{at}: the key {} does not begin with {}; correct --replace-prefix, or export only that prefix",
                 printable_line(&entry.key),
                 printable_line(old)
             ));
@@ -84,9 +86,7 @@ impl<'a> Builder<'a> {
         self.neighbours.add(rest);
         let key_len = new.len() + rest.len();
         if entry.key.is_empty() || key_len == 0 {
-            return Err(format!(
-                "line {line}: the key is empty, which etcd does not permit; remove that entry"
-            ));
+            return Err(format!("{at}: the key is empty, which etcd does not permit; remove that entry"));
         }
 
         self.keys.try_reserve(key_len).and(self.records.try_reserve(1)).map_err(|_| OUT_OF_MEMORY)?;
@@ -94,7 +94,7 @@ impl<'a> Builder<'a> {
         self.keys.extend_from_slice(new);
         self.keys.extend_from_slice(rest);
         let value = self.spool.add(&entry.value).map_err(|error| error.to_string())?;
-        self.records.push(Record { key, value, has_lease: entry.has_lease, line });
+        self.records.push(Record { key, value, has_lease: entry.has_lease, at });
         Ok(())
     }
 
@@ -103,17 +103,17 @@ impl<'a> Builder<'a> {
         let Builder { options, keys, mut records, spool, neighbours } = self;
         let key = |record: &Record| &keys[record.key.clone()];
         let value = |record: &Record| spool.get(record.value).map_err(|error| error.to_string());
-        records.sort_unstable_by_key(|record| (key(record), record.line));
+        records.sort_unstable_by_key(|record| (key(record), record.at));
 
         for (first, second) in records.iter().zip(records.iter().skip(1)) {
             if key(first) == key(second)
                 && (first.has_lease != second.has_lease || value(first)? != value(second)?)
             {
                 return Err(format!(
-                    "line {}: the key {} is also in line {}, with other contents; remove one",
-                    second.line,
+                    "{}: the key {} is also in {}, with other contents; remove one",
+                    second.at,
                     printable_line(key(first)),
-                    first.line
+                    first.at
                 ));
             }
         }
@@ -182,16 +182,16 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_in_an_edited_export_are_refused_with_their_line() {
+    fn mistakes_in_an_edited_export_are_refused_with_their_line_and_column() {
         for (right, wrong, line, cause) in [
             ("1,", "2,", 1, "the number 1"),
             ("keys", "Keys", 1, "unknown field"),
-            (r#"secret"},"#, r#"secret"}"#, 2, "comma"),
-            (r#"secret"},"#, r#"secret","#, 3, "not JSON"),
-            (r#"secret""#, "secret", 2, "closing quote"),
-            ("secret", r#"a "secret" b"#, 2, "write a quote"),
-            ("secret", r"C:\secret", 2, "backslash"),
-            (r#""secret""#, "'secret'", 2, "straight double quotes"),
+            (r#"secret"},"#, r#"secret"}"#, 3, "expected `,` or `]`"),
+            (r#"secret"},"#, r#"secret","#, 3, "key must be a string"),
+            (r#"secret""#, "secret", 2, "control character"),
+            ("secret", r#"a "secret" b"#, 2, "expected `,` or `}`"),
+            ("secret", r"C:\secret", 2, "invalid escape"),
+            (r#""secret""#, "'secret'", 2, "expected value"),
             (r#""secret""#, "8080", 2, "must be a string"),
             (r#""secret""#, "null", 2, "must be a string"),
             (r#""secret""#, r#""secret", "value": "b""#, 2, "occurs twice"),
@@ -199,32 +199,59 @@ mod tests {
             (r#", "value": "secret""#, "", 2, "is missing"),
             (r#""value": "secret""#, r#""valeu": "secret""#, 2, "unknown field"),
             (r#"{"key": "a/1", "value": "secret"}"#, r#""secret""#, 2, "list of entries"),
+            (r#"{"key": "a/1", "value": "secret"}"#, r#"["secret"]"#, 2, "list of entries"),
+            (r#"{"key": "a/1", "value": "secret"}"#, "null", 2, "list of entries"),
+            ("[", r#""secret", "keys": ["#, 1, "list of entries"),
+            (r#""secret""#, r#"{"secret": ["secret"]}"#, 2, "must be a string"),
             ("a/1", "", 2, "key is empty"),
             ("/w==", "secret!", 3, "not base64"),
-            (r#"  {"key": "a/2""#, "<<<<<<< HEAD\n", 3, "not JSON"),
+            (r#"  {"key": "a/2""#, "<<<<<<< HEAD\n", 3, "expected value"),
             ("a/3", "a/1", 4, "also in line 2"),
-            (r#"""}"#, r#"""},"#, 4, "last comma"),
+            (r#"""}"#, r#"""},"#, 5, "trailing comma"),
             ("\n]}", "\n", 4, "truncated"),
             ("]}", "]}\n,", 6, "follows the end"),
         ] {
             let error =
                 parse(EXPORT.replacen(right, wrong, 1).as_bytes(), &DumpOptions::default()).err().unwrap();
-            let is_right = error.starts_with(&format!("line {line}")) && error.contains(cause);
+            let is_right = error.starts_with(&format!("line {line}, column ")) && error.contains(cause);
             assert!(is_right && !error.contains("secret"), "{wrong}: {error}");
         }
     }
 
     #[test]
     fn entries_and_lines_are_right_beyond_the_buffer() {
-        let sizes = [1, 3 << 20, 2, 9 << 20, 3 << 20, 3];
+        let sizes = [1, 300 << 10, 2, 900 << 10, 300 << 10, 3];
         let entry = |(at, size)| format!("{{\"key\": \"{at}\",\n\"value\": \"{}\"}}", "v".repeat(size));
         let entries = Vec::from_iter(sizes.into_iter().enumerate().map(entry)).join(" ,\r\n");
         let dump = parse(format!("{{\"keys\": [{entries}]}}").as_bytes(), &DumpOptions::default()).unwrap();
-        let found = Vec::from_iter(dump.records.iter().map(|record| (record.line, record.value.len)));
-        assert_eq!(found, Vec::from_iter((1..).step_by(2).zip(sizes)));
+        let found =
+            Vec::from_iter(dump.records.iter().map(|record| (record.at.to_string(), record.value.len)));
+        let start = |line| format!("line {line}, column {}", if line == 1 { 11 } else { 1 });
+        assert_eq!(found, Vec::from_iter((1..).step_by(2).map(start).zip(sizes)));
 
         let error = parse(format!("{{\"keys\": [{entries}, 'a']}}").as_bytes(), &DumpOptions::default());
         assert!(error.err().unwrap().starts_with("line 12, column 18: "));
+    }
+
+    #[test]
+    fn positions_count_from_the_start_of_the_file() {
+        let file = format!("Password: \n{EXPORT}{}", EXPORT.replacen(':', ";", 1));
+        let error = parse(file.as_bytes(), &DumpOptions::default()).err().unwrap();
+        assert!(error.starts_with("line 6, column 12: expected `:`; "), "{error}");
+    }
+
+    #[test]
+    fn invalid_utf_8_is_refused_with_or_without_a_byte_order_mark() {
+        for mark in ["", "\u{feff}"] {
+            let file = [mark.as_bytes(), br#"{"keys": [{"key": "a", "value": ""#, b"\xe9\"}]}"].concat();
+            let error = parse(&file, &DumpOptions::default()).err().unwrap();
+            assert!(error.starts_with("line 1, column 35: ") && error.contains("UTF-8"), "{error}");
+        }
+    }
+
+    #[test]
+    fn gzip_is_refused_with_advice() {
+        assert!(parse(b"\x1f\x8b\x08\0", &DumpOptions::default()).err().unwrap().contains("gzip -dc"));
     }
 
     #[test]
@@ -237,18 +264,20 @@ mod tests {
         assert_eq!(replace("a/", "b/c/").unwrap(), b"b/c/1");
         assert_eq!(replace("", "b/").unwrap(), b"b/a/1");
         assert_eq!(replace("a/", "").unwrap(), b"1");
-        assert!(replace("a/1", "b").unwrap_err().starts_with("line 3: the key a/2 does not begin"));
-        assert!(replace("a/1", "").unwrap_err().starts_with("line 2: the key is empty"));
+        assert!(replace("a/1", "b").unwrap_err().starts_with("line 3, column 3: the key a/2 does not begin"));
+        assert!(replace("a/1", "").unwrap_err().starts_with("line 2, column 3: the key is empty"));
     }
 
     #[test]
     fn all_forms_of_a_dump_have_the_same_keys() {
         let pretty = format!("\u{feff}{:#}\n", PLAIN.parse::<Value>().unwrap()).replace('\n', "\r\n");
-        let forms: [Vec<u8>; 8] = [
+        let forms: [Vec<u8>; 10] = [
             PLAIN.into(),
             pretty.repeat(2).into(),
             pretty.encode_utf16().flat_map(u16::to_le_bytes).collect(),
             pretty.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+            format!("{PLAIN}\u{feff}{PLAIN}").into(),
+            format!(r#"{PLAIN}{{"kvs":null}}"#).into(),
             format!("Password: \n{PLAIN}").into(),
             PLAIN.replace('7', "7.5e+18").into(),
             PLAIN.replace('7', r#""7""#).replace(r#""version":1"#, r#""lease":"0""#).into(),

@@ -2,7 +2,6 @@
 mod dump;
 mod entry;
 mod input;
-mod json;
 mod parse;
 
 use bytes::Bytes;
