@@ -5,6 +5,7 @@
 use std::fmt;
 
 use aws_lc_rs::digest::{SHA256, digest};
+use data_encoding::HEXLOWER;
 use serde::de::IgnoredAny;
 
 /// Beginning of each line.
@@ -15,15 +16,6 @@ const HASH_FIELD: &[u8] = b",\"hash\":\"";
 const TAIL: &[u8] = b"\"}";
 /// Number of hexadecimal digits of a hash.
 const HEX_LEN: usize = 64;
-/// The two hexadecimal digits of each byte.
-pub(crate) const HEX_PAIRS: [[u8; 2]; 256] = {
-    let (digits, mut pairs, mut byte) = (b"0123456789abcdef", [[0; 2]; 256], 0);
-    while byte < 256 {
-        pairs[byte] = [digits[byte >> 4], digits[byte & 15]];
-        byte += 1;
-    }
-    pairs
-};
 
 /// A SHA-256 hash.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -39,26 +31,12 @@ impl Hash {
 
     /// Parses 64 lower-case hexadecimal digits.
     pub fn parse(text: &[u8]) -> Option<Hash> {
-        let digit = |c: u8| match c {
-            b'0'..=b'9' => Some(c - b'0'),
-            b'a'..=b'f' => Some(c - b'a' + 10),
-            _ => None,
-        };
-        let mut hash = [0; 32];
-        if text.len() != HEX_LEN {
-            return None;
-        }
-        for (byte, pair) in hash.iter_mut().zip(text.chunks_exact(2)) {
-            *byte = digit(pair[0])? << 4 | digit(pair[1])?;
-        }
-        Some(Hash(hash))
+        HEXLOWER.decode(text).ok()?.try_into().ok().map(Hash)
     }
 
     fn to_hex(self) -> [u8; HEX_LEN] {
         let mut text = [0; HEX_LEN];
-        for (pair, byte) in text.as_chunks_mut().0.iter_mut().zip(self.0) {
-            *pair = HEX_PAIRS[usize::from(byte)];
-        }
+        HEXLOWER.encode_mut(&self.0, &mut text);
         text
     }
 }

@@ -5,7 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use chrono::DateTime;
 
-use crate::chain::{Chain, HEX_PAIRS, Hash};
+use crate::chain::{Chain, Hash};
 use crate::record::{Keys, Operation, Operations, Record, Stage, Subject};
 
 /// Maximum length of texts and keys; longer ones are truncated. Requests may contain names and keys of up to the
@@ -187,7 +187,9 @@ fn key(out: &mut Vec<u8>, field: &str, bytes: &[u8]) {
     }
     // Writing to a vector does not fail.
     let _ = write!(out, ",\"{field}_hex\":\"");
-    out.extend(bytes.iter().take(TEXT_BYTES_MAX).flat_map(|byte| HEX_PAIRS[usize::from(*byte)]));
+    out.extend_from_slice(
+        data_encoding::HEXLOWER.encode(&bytes[..bytes.len().min(TEXT_BYTES_MAX)]).as_bytes(),
+    );
     out.push(b'"');
     length_if_truncated(out, field, bytes.len());
 }

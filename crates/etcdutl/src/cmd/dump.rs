@@ -118,7 +118,7 @@ impl Record {
     fn with_bytes(self, name: &str, bytes: &[u8]) -> Record {
         match std::str::from_utf8(bytes) {
             Ok(text) => self.with(name, text),
-            Err(_) => self.with(&format!("{name}_hex"), hex(bytes)),
+            Err(_) => self.with(&format!("{name}_hex"), data_encoding::HEXLOWER.encode(bytes)),
         }
     }
 }
@@ -127,10 +127,6 @@ impl From<Record> for Value {
     fn from(record: Record) -> Value {
         Value::Object(record.0.into_iter().collect())
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Formats a membership.

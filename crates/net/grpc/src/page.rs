@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
+use percent_encoding::percent_decode_str;
 
 use super::response_body::Body;
 
@@ -34,20 +35,21 @@ pub fn method_not_allowed(allow: &'static str) -> Response<Body> {
 
 /// Decodes a path or a part of a query string. Returns `None` if it contains an invalid escape sequence.
 pub fn unescape(part: &str) -> Option<String> {
-    let mut out = Vec::with_capacity(part.len());
-    let mut rest = part.as_bytes();
-    while let Some((first, more)) = rest.split_first() {
-        rest = more;
-        out.push(match first {
-            b'%' => {
-                let (digits, more) = more.split_at_checked(2)?;
-                rest = more;
-                let digit = |at: usize| char::from(digits[at]).to_digit(16);
-                u8::try_from(digit(0)? << 4 | digit(1)?).ok()?
-            }
-            b'+' => b' ',
-            other => *other,
-        });
+    // The library keeps an invalid escape as it is, but Go refuses it.
+    let begins_with_digits = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    let is_valid = part.split('%').skip(1).all(begins_with_digits);
+    is_valid.then(|| percent_decode_str(&part.replace('+', " ")).decode_utf8_lossy().into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn escapes_are_decoded_unless_one_is_invalid() {
+        assert_eq!(unescape("a+b%2B%c3%a9%25").as_deref(), Some("a b+é%"));
+        for part in ["%", "%2", "%2g", "%%20", "%+1", "%é"] {
+            assert_eq!(unescape(part), None, "{part}");
+        }
     }
-    Some(String::from_utf8_lossy(&out).into_owned())
 }

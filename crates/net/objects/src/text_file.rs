@@ -13,14 +13,7 @@ pub fn read(path: &str) -> io::Result<String> {
 pub fn read_from(input: impl Read) -> io::Result<String> {
     let mut bytes = Vec::new();
     input.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
-    let utf16 = |unit: fn([u8; 2]) -> u16| {
-        String::from_utf16_lossy(&Vec::from_iter(bytes.as_chunks().0.iter().copied().map(unit)))
-    };
-    let text = match bytes[..] {
-        [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
-        [0xfe, 0xff, ..] => utf16(u16::from_be_bytes),
-        _ => String::from_utf8_lossy(&bytes).into_owned(),
-    };
+    let (text, _, _) = encoding_rs::UTF_8.decode(&bytes);
     // Concatenated files have byte order marks in the middle.
     Ok(text.replace('\u{feff}', "").replace("\r\n", "\n").replace('\r', "\n"))
 }

@@ -19,7 +19,7 @@ use tokio_rustls::server::TlsStream;
 
 use crate::allow::AllowList;
 use crate::ca_file::CaFile;
-use crate::certificate::{Names, hex, parse};
+use crate::certificate::{Names, parse};
 use crate::client_hello::Hello;
 use crate::files::{Reloadable, reloadable};
 use crate::recheck::{Recheck, Registration};
@@ -281,7 +281,7 @@ impl Acceptor {
             registration =
                 Some(recheck.admit(chain, trust, remote).await.map_err(|error| error.to_string())?);
         }
-        let serial = hex(&parsed.tbs_certificate.serial.to_bytes_be());
+        let serial = data_encoding::HEXLOWER.encode(&parsed.tbs_certificate.serial.to_bytes_be());
         Ok((Some(ClientCertificate { common_name: names.common_name, serial }), registration))
     }
 

@@ -144,11 +144,6 @@ fn matches(pattern: &str, host: &str) -> bool {
     host.split('.').all(is_label) && pattern.eq_ignore_ascii_case(rest)
 }
 
-/// Formats bytes, such as those of a serial number, as two hexadecimal digits each.
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 /// Formats a Unix time like Go does in errors.
 pub(crate) fn rfc3339(seconds: i64) -> String {
     let time = chrono::DateTime::from_timestamp(seconds, 0);

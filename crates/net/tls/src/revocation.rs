@@ -9,7 +9,7 @@ use x509_parser::prelude::FromDer;
 use x509_parser::revocation_list::CertificateRevocationList;
 
 use crate::ca_file::CaFile;
-use crate::certificate::{hex, parse};
+use crate::certificate::parse;
 use crate::chain::Certificate;
 use crate::{Error, files, pem};
 
@@ -104,7 +104,10 @@ impl RevokedSerials {
         for link in chain {
             let listed = self.lists.iter().find_map(|(_, serials)| serials.get(&link.serial));
             if let Some(serial) = listed.or_else(|| self.revoked_issuer(link)) {
-                return Err(Error::new(format!("transport: certificate serial {} revoked", hex(serial))));
+                return Err(Error::new(format!(
+                    "transport: certificate serial {} revoked",
+                    data_encoding::HEXLOWER.encode(serial)
+                )));
             }
         }
         Ok(())

@@ -53,24 +53,13 @@ const INSERTED_SPACES_MAX: usize = 1000;
 
 /// Decodes a file in UTF-8, or in UTF-16 if it begins with a byte order mark.
 pub fn decode(bytes: Vec<u8>) -> Result<String, Error> {
-    let invalid = |before: &str| Error {
-        line: before.split('\n').count(),
-        reason: "invalid character; save the file in UTF-8".into(),
-    };
-    let unit: fn([u8; 2]) -> u16 = match bytes[..] {
-        [0xff, 0xfe, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] => u16::from_be_bytes,
-        _ => {
-            return String::from_utf8(bytes).map_err(|error| {
-                invalid(error.as_bytes().utf8_chunks().next().map_or("", |chunk| chunk.valid()))
-            });
-        }
-    };
-    let mut text = String::new();
-    for decoded in char::decode_utf16(bytes[2..].chunks_exact(2).map(|pair| unit([pair[0], pair[1]]))) {
-        text.push(decoded.map_err(|_| invalid(&text))?);
+    let (text, _, has_errors) = encoding_rs::UTF_8.decode(&bytes);
+    if has_errors {
+        let before = text.split(char::REPLACEMENT_CHARACTER).next().unwrap_or_default();
+        let reason = "invalid character; save the file in UTF-8".into();
+        return Err(Error { line: before.split('\n').count(), reason });
     }
-    Ok(text)
+    Ok(text.into_owned())
 }
 
 /// Parses the first document.

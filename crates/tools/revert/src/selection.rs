@@ -83,7 +83,7 @@ impl Selection {
         // Shells have no common way to quote all bytes.
         let is_hex = args.iter().any(|arg| printable(arg).is_none());
         let word = |arg: &[u8]| {
-            if is_hex { arg.iter().map(|byte| format!("{byte:02x}")).collect() } else { shell_word(arg) }
+            if is_hex { data_encoding::HEXLOWER.encode(arg) } else { shell_word(arg) }
         };
         let form = if is_hex { "--hex-keys".into() } else { String::new() };
         let (args, flags) = (Vec::from_iter(args.into_iter().map(word)), [&[own, form], flags].concat());

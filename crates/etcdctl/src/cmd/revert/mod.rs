@@ -258,8 +258,7 @@ pub fn rows_max(flags: &Flags) -> usize {
 }
 
 fn from_hex(text: &Bytes) -> Option<Bytes> {
-    let digit = |digit: &u8| char::from(*digit).to_digit(16);
-    text.chunks(2).map(|pair| Some((digit(&pair[0])? * 16 + digit(pair.get(1)?)?) as u8)).collect()
+    data_encoding::HEXLOWER_PERMISSIVE.decode(text).ok().map(Bytes::from)
 }
 
 fn keys(flags: &Flags, args: &[Bytes]) -> Result<Keys, Failure> {

@@ -13,7 +13,7 @@ use raft::{Entry, EntryKind};
 use serde_json::Value;
 use wal::codec;
 
-use super::{Record, ValueForm, hex};
+use super::{Record, ValueForm};
 
 /// An entry, decoded.
 pub struct DecodedEntry {
@@ -53,7 +53,7 @@ pub fn describe(entry: &Entry, form: ValueForm) -> DecodedEntry {
 }
 
 fn hex_record(data: &[u8]) -> Record {
-    Record::default().with("data_hex", hex(data))
+    Record::default().with("data_hex", data_encoding::HEXLOWER.encode(data))
 }
 
 /// Requests in the format of the v2 API, which etcd 3.5 uses internally.

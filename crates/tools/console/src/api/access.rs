@@ -35,7 +35,7 @@ pub async fn rights(source: &Source) -> Result<Value> {
     };
     // Releases of etcd differ in who may list leases.
     let lists_leases = is_root || !source.lease_ids().await.is_err_and(|problem| problem.is_denied());
-    let hex = |key: &[u8]| String::from_iter(key.iter().map(|byte| format!("{byte:02x}")));
+    let hex = |key: &[u8]| data_encoding::HEXLOWER.encode(key);
     let spans = |keys: &KeySet| {
         Value::from_iter(keys.bounds().map(|(start, end)| json!([hex(start), end.map(|end| hex(end))])))
     };
