@@ -1,6 +1,6 @@
 //! What a member serves: the handlers of gRPC and HTTP, with auth tokens, the audit log and traces.
 //!
-//! Start reading at `rpc/mod.rs`, which has the handler of each method, and `http/mod.rs`.
+//! Start reading at `rpc/routes.rs`, which has the handler of each method, and `http/mod.rs`.
 #![allow(missing_docs, rustdoc::private_intra_doc_links, reason = "internal crate")]
 
 mod audit;

@@ -26,11 +26,10 @@ use super::listener::Client;
 use super::message_ends::MessageEnds;
 use super::refusals::{self, Limit};
 use super::request_body::{BodySender, ReleasedCapacity, RequestBody};
-use super::response_body::{
-    Body, Chunk, Chunks, StreamResponse, StreamResponseFuture, ok_trailers, status_trailers,
-};
+use super::response_body::{Body, Chunk, Chunks, StreamResponse, StreamResponseFuture};
 use super::status::{Code, Referral, Status};
 use super::stream_set::StreamSet;
+use super::trailers::{ok_trailers, status_trailers};
 use super::{header_blocks, single_stream};
 
 /// Size of a read from the socket.

@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, StatusCode};
 use http2::hpack::{put_literal, put_status};
 
-use super::response_body::{self, status_trailers};
+use super::trailers::status_trailers;
 use crate::status::Status;
 
 /// The headers of a gRPC response with messages.
@@ -18,7 +18,7 @@ pub static GZIP_RESPONSE_HEADERS: LazyLock<Bytes> = LazyLock::new(|| {
     grpc_headers(StatusCode::OK, &HeaderMap::from_iter([encoding]))
 });
 /// The trailers of a successful call.
-pub static OK_TRAILERS: LazyLock<Bytes> = LazyLock::new(|| trailers(&response_body::ok_trailers()));
+pub static OK_TRAILERS: LazyLock<Bytes> = LazyLock::new(|| trailers(&super::trailers::ok_trailers()));
 
 /// Encodes trailers.
 pub fn trailers(trailers: &HeaderMap) -> Bytes {

@@ -250,7 +250,7 @@ impl http_body::Body for TrackedBody {
             let mut memory = memory.connection.memory();
             memory.set(bytes.len());
             // hyper drops the chunk when the socket has taken it.
-            crate::response_body::holding(bytes, memory)
+            crate::message::holding(bytes, memory)
         };
         frame.map_ok(|frame| frame.map_data(count))
     }

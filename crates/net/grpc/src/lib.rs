@@ -18,6 +18,7 @@ mod keepalive;
 mod linger;
 pub mod listener;
 pub mod memory;
+pub mod message;
 mod message_ends;
 pub mod page;
 mod read_ahead;
@@ -29,6 +30,7 @@ pub mod server;
 pub mod single_stream;
 pub mod status;
 mod stream_set;
+pub mod trailers;
 
 pub use proto::methods;
 

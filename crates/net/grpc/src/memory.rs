@@ -410,7 +410,7 @@ impl Reservation {
     pub fn attach_to(mut self, chunk: Vec<u8>) -> Bytes {
         self.shrink(chunk.len());
         self.set_awaits_client(true);
-        crate::response_body::holding(chunk, self)
+        crate::message::holding(chunk, self)
     }
 
     /// Frees all but `bytes`, once the size of the message is known.

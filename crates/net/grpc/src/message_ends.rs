@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use http2::{Connection, PAYLOAD_MAX, StreamId};
 
-use crate::response_body::FRAME_HEADER_BYTES;
+use crate::message::FRAME_HEADER_BYTES;
 
 /// The position within the messages of a stream.
 #[derive(Default)]

@@ -17,8 +17,8 @@ use serde::Deserialize;
 use super::{method_not_allowed, not_found, text_response, typed_response};
 use crate::leases::{self, KeepAlive};
 use crate::member::Member;
-use crate::rpc::cluster;
-use crate::rpc::lease;
+use crate::rpc::handlers::cluster;
+use crate::rpc::handlers::lease;
 
 /// Limit on the length of a request body.
 const BODY_BYTES_MAX: usize = 64 << 10;

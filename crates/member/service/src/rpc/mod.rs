@@ -1,38 +1,15 @@
-//! gRPC services: the handler of each method, and the execution of unary and streaming calls.
+//! gRPC services: a call from its head to its response. `routes.rs` has the handler of each method.
 //!
 //! Unary handlers are async functions from request to response. Streaming handlers send messages to a channel, or are
 //! polled by the transport.
 
-mod auth;
-mod auth_log;
-mod claim;
-pub mod cluster;
-mod damage;
-mod election;
-mod fields;
-mod footprint;
-mod health;
-pub mod intercept;
-pub mod keep_alive;
-pub mod kv;
-pub mod lease;
-mod lock;
-mod login;
-mod maintenance;
-mod memory;
-mod older_members;
-mod recipe;
-mod records;
-mod slow;
-mod space;
-mod steer;
-mod top;
-mod watch;
-mod write;
+pub mod handlers;
+mod routes;
+mod shapes;
+pub mod steps;
 
-use std::future::{Future, ready};
+use std::future::ready;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -41,27 +18,27 @@ use engine::stats::MethodStats;
 use engine::status::{self, Code, Status};
 use engine::thread::background::Cancellation;
 use futures_util::FutureExt as _;
-use futures_util::TryFutureExt as _;
-use futures_util::future::OptionFuture;
 use grpc::frame::{self, Decompressor, Messages};
 use grpc::gzip;
 use grpc::listener::{Client, Remote};
+use grpc::message::Message;
 use grpc::request_body::RequestBody;
-use grpc::response_body::{Body, Message, Reply, StreamResponse, StreamResponseFuture};
-use grpc::status::Referral;
+use grpc::response_body::{Body, StreamResponse, StreamResponseFuture};
 use http2::Head;
 use proto::methods::{Kind, Method};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use crate::audit::{self, AuditedCall, Describe};
+use crate::audit::{self, AuditedCall};
 use crate::member::Member;
 use crate::trace::{Span, TracedMethod};
 use crate::traffic::{Caller, Meter};
-use fields::Part;
-pub use intercept::token_in;
-pub use maintenance::quota;
+pub use handlers::maintenance::quota;
 pub use proto::methods::PATHS;
+use routes::{handler, unknown};
+use steps::fields::{self, Part};
+pub use steps::intercept::token_in;
+use steps::{intercept, login, steer};
 
 /// Number of responses that a streaming handler may queue.
 pub const STREAM_AHEAD_MAX: usize = 4;
@@ -398,367 +375,8 @@ pub fn message_limit(member: &Member) -> usize {
         .saturating_add(GRPC_OVERHEAD_BYTES)
 }
 
-/// Runs a unary handler.
-fn unary<Q, A, F, W>(call: Call, messages: Messages, handler: F) -> StreamResponseFuture
-where
-    Q: prost::Message + prost::Name + Default + Describe + 'static,
-    A: Reply,
-    F: FnOnce(Call, Q) -> W + Send + 'static,
-    W: Future<Output = Result<A, Status>> + Send + 'static,
-{
-    receive_then(call, messages, |call, bytes| {
-        let meter = call.meter.clone();
-        if !fields::is_quick_to_decode(Part::Plain, &bytes) {
-            return Box::pin(async move {
-                let response = async {
-                    let request = call.long_read(move |_| frame::decode_unary::<Q>(&bytes)).await??;
-                    call.audited.describe(&request);
-                    if let Some(refusal) = steer::refusal(&call, &request) {
-                        refusal.await?;
-                    }
-                    handler(call, request).await
-                };
-                reply(response.await, &meter)
-            });
-        }
-        match frame::decode_unary::<Q>(&bytes) {
-            Ok(request) => {
-                call.audited.describe(&request);
-                if let Some(refusal) = steer::refusal(&call, &request) {
-                    let response = refusal.and_then(move |()| handler(call, request));
-                    return Box::pin(response.map(move |response| reply(response, &meter)));
-                }
-                Box::pin(handler(call, request).map(move |response| reply(response, &meter)))
-            }
-            Err(status) => Box::pin(ready(StreamResponse::Status(status))),
-        }
-    })
-}
-
-/// Runs a unary handler that takes the encoded request. The handler must decode it and describe it for the audit log.
-fn unary_bytes<A, F, W>(call: Call, messages: Messages, handler: F) -> StreamResponseFuture
-where
-    A: Reply,
-    F: FnOnce(Call, Bytes) -> W + Send + 'static,
-    W: Future<Output = Result<A, Status>> + Send + 'static,
-{
-    receive_then(call, messages, |call, bytes| {
-        let meter = call.meter.clone();
-        Box::pin(handler(call, bytes).map(move |response| reply(response, &meter)))
-    })
-}
-
-/// Receives the request message and passes it to `begin`.
-fn receive_then(
-    call: Call,
-    mut messages: Messages,
-    begin: impl FnOnce(Call, Bytes) -> StreamResponseFuture + Send + 'static,
-) -> StreamResponseFuture {
-    // The message has usually been received together with the headers, so that no future is needed to wait for it.
-    if let Poll::Ready(received) = messages.try_one() {
-        return match received {
-            Ok(bytes) => begin(call, bytes),
-            Err(status) => Box::pin(ready(not_received(&call, status))),
-        };
-    }
-    receive_later(call, messages, Box::new(begin))
-}
-
-fn receive_later(
-    call: Call,
-    mut messages: Messages,
-    begin: Box<dyn FnOnce(Call, Bytes) -> StreamResponseFuture + Send>,
-) -> StreamResponseFuture {
-    Box::pin(async move {
-        let received = messages.one(call.meter.memory()).await;
-        // Free the request body before a handler that may take long.
-        drop(messages);
-        match received {
-            Ok((bytes, memory)) => {
-                let _memory =
-                    memory.filter(|_| Method::of_path(path_of(&call.head)).is_some_and(keeps_request));
-                begin(call, bytes).await
-            }
-            Err(status) => not_received(&call, status),
-        }
-    })
-}
-
 /// Returns whether a large request stays reserved until its response. Further writes then wait in their clients, and do
 /// not overflow the queue. Other calls, such as locks, may wait for ever.
 pub fn keeps_request(method: Method) -> bool {
     matches!(method, Method::KvPut | Method::KvTxn)
-}
-
-fn reply(result: Result<impl Reply, Status>, meter: &Meter) -> StreamResponse {
-    match result {
-        Ok(reply) => {
-            let message = reply.into_message();
-            meter.count_response(message.encoded_len());
-            StreamResponse::Body(Body::unary(message))
-        }
-        Err(status) => {
-            // etcd counts an error as a sent message, too.
-            meter.count_response(0);
-            StreamResponse::Status(status)
-        }
-    }
-}
-
-/// Runs a handler that streams responses to a single request. The handler is a separate task, which is canceled when
-/// the client disconnects.
-async fn server_stream<Q, F, W>(call: Call, mut messages: Messages, handler: F) -> StreamResponse
-where
-    Q: prost::Message + prost::Name + Default + Describe + 'static,
-    F: FnOnce(Call, Q, Sink) -> W,
-    W: Future<Output = Result<(), Status>> + Send + 'static,
-{
-    let request = async { call.decode_streamed::<Q>(messages.one(call.meter.memory()).await?.0).await };
-    let request = match request.await {
-        Ok(request) => request,
-        Err(status) => return not_received(&call, status),
-    };
-    call.audited.describe(&request);
-    if let Some(refusal) = steer::refusal(&call, &request)
-        && let Err(status) = refusal.await
-    {
-        return StreamResponse::Status(status);
-    }
-    let (sink, mut source) = mpsc::channel(STREAM_AHEAD_MAX);
-    let work = handler(call.clone(), request, sink.clone());
-    if path_of(&call.head) != Method::KvRangeStream.info().path
-        || !steer::is_movable(Method::KvRangeStream, &call.head, call.uses_gateway)
-    {
-        spawn_stream(sink, call.clone(), work);
-        return StreamResponse::Body(Body::from_channel(source, call.meter));
-    }
-    spawn_stream(sink, call.clone(), engine::movable(work));
-    // A read that waits for a quorum can only be refused until the headers are sent.
-    let mut first = source.recv().await;
-    if let Some(Err(status)) = &first
-        && let refusal @ StreamResponse::Refused { .. } =
-            steer::response(&call.head, call.uses_gateway, status.clone())
-    {
-        return refusal;
-    }
-    let all = move |cx: &mut Context<'_>| {
-        if first.is_some() { Poll::Ready(first.take()) } else { source.poll_recv(cx) }
-    };
-    StreamResponse::Body(Body::from_poll_fn(all, call.meter))
-}
-
-/// Runs a handler that reads and writes a stream of messages. The transport polls it directly, without a separate task.
-fn bidi_stream<H>(
-    mut call: Call,
-    messages: Messages,
-    begin: impl FnOnce(Call, Messages) -> H,
-) -> StreamResponseFuture
-where
-    H: FnMut(&mut Context<'_>) -> Poll<Option<Result<Message, Status>>> + Send + 'static,
-{
-    if steer::refuses_watch(&call) {
-        return Box::pin(ready(StreamResponse::Status(status::SICK)));
-    }
-    call.login = login::Login::begin(&call);
-    let mut login = OptionFuture::from(call.login.as_ref().map(|login| login.session.clone())).fuse();
-    let mut eviction = steer::eviction(&call);
-    let meter = call.meter.clone();
-    let mut end = StreamEnd::of(&call);
-    let is_limited = call.deadline.is_some() || intercept::requires_leader(&call.head.fields);
-    let mut limit = is_limited.then(|| Box::pin(limit(call.clone())));
-    let is_watch = path_of(&call.head) == Method::Watch.info().path;
-    let mut handler = begin(call, messages);
-    let source = move |cx: &mut Context<'_>| {
-        let _ = login.poll_unpin(cx);
-        // Check the limit first, because a busy handler may never be pending.
-        let limit_reached = match (eviction.poll_unpin(cx), &mut limit) {
-            (Poll::Ready(status), _) => Poll::Ready(status.unwrap_or(status::STOPPED)),
-            (Poll::Pending, Some(limit)) => limit.as_mut().poll(cx),
-            (Poll::Pending, None) => Poll::Pending,
-        };
-        let mut next = match limit_reached {
-            Poll::Ready(status) => Some(Err(status)),
-            Poll::Pending => ready!(handler(cx)),
-        };
-        match &next {
-            Some(Ok(_)) => {}
-            Some(Err(status)) => end.set(Some(status)),
-            None => end.set(None),
-        }
-        if let Some(Err(status)) = &mut next
-            && is_watch
-            && *status == status::STOPPED
-        {
-            status.referral = Some(Referral::Stop);
-        }
-        Poll::Ready(next)
-    };
-    Box::pin(ready(StreamResponse::Body(Body::from_poll_fn(source, meter))))
-}
-
-/// Waits for the deadline of a stream, or for the loss of the leader if the client requires one.
-async fn limit(call: Call) -> Status {
-    let expired = async {
-        match call.deadline {
-            Some(at) => tokio::time::sleep_until(at).await,
-            None => std::future::pending().await,
-        }
-    };
-    tokio::select! {
-        () = expired => status::DEADLINE,
-        () = intercept::leader_lost(&call) => status::NO_LEADER,
-    }
-}
-
-/// Records the end of a stream. The code is `Canceled` if the stream is dropped before it has ended.
-struct StreamEnd {
-    meter: Arc<Meter>,
-    audited: AuditedCall,
-    span: Span,
-    code: Code,
-}
-
-impl StreamEnd {
-    fn of(call: &Call) -> StreamEnd {
-        let (audited, span) = (call.audited.clone(), call.span.clone());
-        StreamEnd { meter: call.meter.clone(), audited, span, code: Code::Canceled }
-    }
-
-    /// Sets the result of the stream.
-    fn set(&mut self, error: Option<&Status>) {
-        self.code = error.map_or(Code::Ok, |status| status.code);
-        self.span.end_call(error);
-        error.inspect(|error| report_limit(&self.meter, error));
-    }
-}
-
-impl Drop for StreamEnd {
-    fn drop(&mut self) {
-        let took = self.meter.stats.started_at().elapsed();
-        self.meter.end(self.code, took);
-        self.audited.end(self.code, None, took);
-    }
-}
-
-/// Runs a streaming handler as a task. Cancels it when the client disconnects, or when [`limit`] returns.
-fn spawn_stream<W>(sink: Sink, call: Call, work: W)
-where
-    W: Future<Output = Result<(), Status>> + Send + 'static,
-{
-    tokio::spawn(async move {
-        let mut end = StreamEnd::of(&call);
-        let (member, method) = (call.member.clone(), Method::of_path(path_of(&call.head)));
-        let ended = tokio::select! {
-            () = member.wait_wrong(), if method.is_some_and(intercept::needs_right_data) => Err(status::WRONG_DATA),
-            ended = work => ended,
-            () = sink.closed() => Err(status::CANCELED),
-            status = limit(call) => Err(status),
-        };
-        end.set(ended.as_ref().err());
-        drop(end);
-        if let Err(status) = ended {
-            // An error means that the client has disconnected and does not need the status.
-            let _ = sink.send(Err(status)).await;
-        }
-    });
-}
-
-/// Logs a failure to read from a stream, unless the client has disconnected.
-fn log_receive_error(member: &Member, status: &Status, api: &str) {
-    if status.code == Code::ResourceExhausted {
-        member.stats().refusals.add(limits::REQUEST_SIZE, None);
-    }
-    if !matches!(status.code, Code::Canceled | Code::DeadlineExceeded) {
-        let what = api.replace('-', " ");
-        logging::warning!(
-            format!("failed to receive {what} request from gRPC stream"),
-            "error" = status.message.as_ref()
-        );
-        member.stats().count_stream_failure("receive", api);
-    }
-}
-
-fn unknown(path: &str) -> Status {
-    let text = match path.strip_prefix('/').unwrap_or(path).rsplit_once('/') {
-        None => format!("malformed method name: {path:?}"),
-        Some((service, method)) if Method::ALL.iter().any(|known| known.info().service == service) => {
-            format!("unknown method {method} for service {service}")
-        }
-        Some((service, _)) => format!("unknown service {service}"),
-    };
-    Status::new(Code::Unimplemented, text)
-}
-
-fn handler(method: Method) -> Handler {
-    match method {
-        Method::KvRange => |c, m| unary(c, m, kv::range),
-        Method::KvRangeStream => |c, m| Box::pin(server_stream(c, m, kv::range_stream)),
-        Method::KvPut => |c, m| unary(c, m, kv::put),
-        Method::KvDeleteRange => |c, m| unary(c, m, kv::delete_range),
-        Method::KvTxn => |c, m| unary_bytes(c, m, kv::txn),
-        Method::KvCompact => |c, m| unary(c, m, kv::compact),
-        Method::Watch => |c, m| bidi_stream(c, m, watch::watch),
-        Method::LeaseGrant => |c, m| unary(c, m, lease::grant),
-        Method::LeaseRevoke => |c, m| unary(c, m, lease::revoke),
-        Method::LeaseKeepAlive => |c, m| bidi_stream(c, m, keep_alive::serve),
-        Method::LeaseTimeToLive => |c, m| unary(c, m, lease::time_to_live),
-        Method::LeaseLeases => |c, m| unary(c, m, lease::leases),
-        Method::ClusterMemberAdd => |c, m| unary(c, m, cluster::add),
-        Method::ClusterMemberRemove => |c, m| unary(c, m, cluster::remove),
-        Method::ClusterMemberUpdate => |c, m| unary(c, m, cluster::update),
-        Method::ClusterMemberList => |c, m| unary(c, m, cluster::list),
-        Method::ClusterMemberPromote => |c, m| unary(c, m, cluster::promote),
-        Method::MaintenanceAlarm => |c, m| unary(c, m, maintenance::alarm),
-        Method::MaintenanceStatus => |c, m| unary(c, m, top::status_or_load),
-        Method::MaintenanceDefragment => |c, m| unary(c, m, maintenance::defragment),
-        Method::MaintenanceHash => |c, m| unary(c, m, maintenance::hash),
-        Method::MaintenanceHashKv => |c, m| unary(c, m, maintenance::hash_kv),
-        Method::MaintenanceSnapshot => |c, m| Box::pin(server_stream(c, m, maintenance::snapshot)),
-        Method::MaintenanceMoveLeader => |c, m| unary(c, m, maintenance::move_leader),
-        Method::MaintenanceDowngrade => |c, m| unary(c, m, maintenance::downgrade),
-        Method::AuthEnable => |c, m| unary(c, m, auth::enable),
-        Method::AuthDisable => |c, m| unary(c, m, auth::disable),
-        Method::AuthStatus => |c, m| unary(c, m, auth::status),
-        Method::Authenticate => |c, m| unary(c, m, auth::authenticate),
-        Method::AuthUserAdd => |c, m| unary(c, m, auth::user_add),
-        Method::AuthUserGet => |c, m| unary(c, m, auth::user_get),
-        Method::AuthUserList => |c, m| unary(c, m, auth::user_list),
-        Method::AuthUserDelete => |c, m| unary(c, m, auth::user_delete),
-        Method::AuthUserChangePassword => |c, m| unary(c, m, auth::user_change_password),
-        Method::AuthUserGrantRole => |c, m| unary(c, m, auth::user_grant_role),
-        Method::AuthUserRevokeRole => |c, m| unary(c, m, auth::user_revoke_role),
-        Method::AuthRoleAdd => |c, m| unary(c, m, auth::role_add),
-        Method::AuthRoleGet => |c, m| unary(c, m, auth::role_get),
-        Method::AuthRoleList => |c, m| unary(c, m, auth::role_list),
-        Method::AuthRoleDelete => |c, m| unary(c, m, auth::role_delete),
-        Method::AuthRoleGrantPermission => |c, m| unary(c, m, auth::role_grant_permission),
-        Method::AuthRoleRevokePermission => |c, m| unary(c, m, auth::role_revoke_permission),
-        Method::Lock => |c, m| unary(c, m, recipe::as_client(lock::lock)),
-        Method::LockUnlock => |c, m| unary(c, m, recipe::as_client(lock::unlock)),
-        Method::ElectionCampaign => |c, m| unary(c, m, recipe::as_client(election::campaign)),
-        Method::ElectionProclaim => |c, m| unary(c, m, recipe::as_client(election::proclaim)),
-        Method::ElectionLeader => |c, m| unary(c, m, recipe::as_client(election::leader)),
-        Method::ElectionObserve => {
-            |c, m| Box::pin(server_stream(c, m, recipe::as_client_stream(election::observe)))
-        }
-        Method::ElectionResign => |c, m| unary(c, m, recipe::as_client(election::resign)),
-        Method::HealthCheck => |c, m| unary(c, m, health::check),
-        Method::HealthWatch => |c, m| Box::pin(server_stream(c, m, health::watch)),
-        Method::HealthList => |c, m| unary(c, m, health::list),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn unknown_paths_are_rejected_with_the_error_texts_of_grpc_go() {
-        assert_eq!(
-            unknown("/etcdserverpb.KV/Nope").message,
-            "unknown method Nope for service etcdserverpb.KV"
-        );
-        assert_eq!(unknown("/foo.Bar/Baz").message, "unknown service foo.Bar");
-        assert_eq!(unknown("/foo").message, "malformed method name: \"/foo\"");
-    }
 }

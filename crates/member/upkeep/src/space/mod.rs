@@ -3,6 +3,7 @@
 
 mod history;
 mod peer;
+mod quorum_limit;
 mod volumes;
 
 use std::sync::Arc;
@@ -57,7 +58,7 @@ impl Feature for Space {
                 () = record_origin(engine) => {}
                 () = report(engine) => {}
                 () = volumes::measure(&self) => {}
-                () = volumes::ask_voters(engine) => {}
+                () = quorum_limit::ask_voters(engine) => {}
                 () = engine.wait_stopping() => {}
             }
         })

@@ -1,18 +1,15 @@
-//! Measures the volumes of this member, asks the other voters for theirs, and reports what that means for the quota.
+//! Measures the volumes of this member.
 //!
 //! A scrape only reads the last result, because a disk may hang.
 
 use std::time::Duration;
 
 use disk::{Disk, OsDisk, Volume};
-use engine::Engine;
 use engine::metrics::{Family, Gauge};
-use futures_util::future::join_all;
-use logging as log;
 
-use super::{Space, peer};
+use super::Space;
 
-const INTERVAL: Duration = Duration::from_secs(5);
+pub(super) const INTERVAL: Duration = Duration::from_secs(5);
 
 engine::define_metrics! {
     balsa_disk_database_limit_bytes: Gauge = "gauge" Gauge::default(),
@@ -48,52 +45,5 @@ pub async fn measure(space: &Space) {
         }
         metrics.balsa_disk_database_limit_bytes.set(engine.volume_limit().unwrap_or(0) as f64);
         tokio::time::sleep(INTERVAL).await;
-    }
-}
-
-/// Keeps the limits of the other voters current. One that does not answer keeps its last limit. Never returns.
-pub async fn ask_voters(engine: &Engine) {
-    let mut leadership = engine.leadership().subscribe();
-    let mut reported = None;
-    loop {
-        // The voters of a new cluster are not yet known when the volumes are first measured.
-        engine.record_volume_limit(engine.id(), engine.volume_limit());
-        let members = engine.store().members();
-        let voters = members.list.values().filter(|other| !other.is_learner && other.id != engine.id());
-        let ask = async |voter| {
-            if let Ok(limit) = peer::volume_limit(engine.peers(), voter).await {
-                engine.record_volume_limit(voter.id, limit);
-            }
-        };
-        // Writes begin with the first leader, and by then a quorum can answer.
-        tokio::select! {
-            _ = join_all(voters.map(ask)) => {}
-            Ok(()) = leadership.changed() => continue,
-        }
-
-        let limits = Some((engine.store().quota().without_keys().limit(), engine.volume_limit()));
-        if engine.leadership().has_leader() && std::mem::replace(&mut reported, limits) != limits {
-            log_limits(engine);
-        }
-        let _ = tokio::time::timeout(INTERVAL, leadership.changed()).await;
-    }
-}
-
-fn log_limits(engine: &Engine) {
-    let quota = engine.store().quota().without_keys();
-    let Some((in_force, configured)) = quota.limit().zip(quota.configured_bytes) else { return };
-    if quota.is_lowered() {
-        log::warning!(
-            "lowered the quota to what the volumes of a quorum hold; to use all of --quota-backend-bytes, grow the volumes",
-            "quota-size" = golang::size(in_force),
-            "configured-quota-size" = golang::size(configured)
-        );
-    }
-    if let Some(limit) = engine.volume_limit().filter(|limit| *limit < in_force) {
-        log::warning!(
-            "the volume of this member cannot hold the quota, and the member exits when it is full; grow the volume",
-            "quota-size" = golang::size(in_force),
-            "database-limit" = golang::size(limit)
-        );
     }
 }

@@ -12,7 +12,7 @@ use tokio::sync::{Notify, mpsc};
 
 use super::*;
 use crate::connections::ConnectionTracker;
-use crate::response_body::Message;
+use crate::message::Message;
 
 type Client = h2::client::SendRequest<Bytes>;
 

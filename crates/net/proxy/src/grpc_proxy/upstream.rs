@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
 use client::relay::{self, Link, Relay};
-use grpc::response_body::{FRAME_HEADER_BYTES, put_frame_header};
+use grpc::message::{FRAME_HEADER_BYTES, put_frame_header};
 use grpc::status::{Code, Status};
 use http::{HeaderMap, HeaderValue};
 use prost::Message;

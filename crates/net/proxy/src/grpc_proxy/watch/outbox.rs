@@ -123,10 +123,7 @@ impl Outbox {
     fn push_entry(&mut self, response: &WatchResponse, events: Option<(Arc<Events>, Range<usize>)>) {
         let len = response.encoded_len();
         let mut head = Vec::with_capacity(5 + len);
-        grpc::response_body::put_frame_header(
-            &mut head,
-            len + events.as_ref().map_or(0, |(_, part)| part.len()),
-        );
+        grpc::message::put_frame_header(&mut head, len + events.as_ref().map_or(0, |(_, part)| part.len()));
         response.encode_raw(&mut head);
         let own_bytes = size_of::<Entry>() + head.len();
         // Events count once, however many watchers of the stream receive them.

@@ -4,12 +4,12 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use engine::status::{self, Code, Status};
-use grpc::response_body::Message;
+use grpc::message::Message;
 use pb::health_check_response::ServingStatus;
 use prost::Message as _;
 use proto::grpc::health::v1 as pb;
 
-use super::{Call, Sink};
+use crate::rpc::{Call, Sink};
 
 /// How often a watched status is polled.
 const INTERVAL: Duration = Duration::from_millis(100);

@@ -8,15 +8,16 @@ use engine::{AuthInfo, Field};
 use futures_util::future::BoxFuture;
 use store::Response;
 
-use super::{Call, space};
+use super::space;
 use crate::member::Member;
+use crate::rpc::Call;
 use crate::trace::Span;
 use crate::traffic::Effort;
 use crate::write::Write;
 
 impl Call {
     /// Proposes a write when it is its turn. See [`super::footprint::long_ranges`].
-    pub(super) async fn write(
+    pub(in crate::rpc) async fn write(
         &self,
         span: &Span,
         auth_info: &AuthInfo,

@@ -2,11 +2,12 @@
 
 use bytes::Bytes;
 use engine::status::Status;
-use grpc::response_body::{Message, Reply as _};
+use grpc::message::{Message, Reply as _};
 use proto::etcdserverpb as pb;
 
-use super::{Call, maintenance};
+use super::maintenance;
 use crate::audit::Describe;
+use crate::rpc::Call;
 
 /// Number of prefixes with a quota in a report.
 const QUOTAS_MAX: usize = 100;

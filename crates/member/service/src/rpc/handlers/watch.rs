@@ -10,7 +10,7 @@ use engine::AuthInfo;
 use engine::status::{self, OrStatus, Status};
 use engine::thread::watch::{Responses, WatchSender};
 use grpc::frame::Messages;
-use grpc::response_body::{Batch, Message};
+use grpc::message::{Batch, Message};
 use mvcc::watch::{EventList, Kind, Refusal, WatchId, WatchOutput, WatchSpec};
 use prost::{Message as _, encoding};
 use proto::etcdserverpb as pb;
@@ -19,9 +19,9 @@ use proto::etcdserverpb::watch_request::RequestUnion;
 use rand::Rng;
 use store::Session;
 
-use super::Call;
 use crate::audit::Watches;
 use crate::member::Member;
+use crate::rpc::Call;
 use crate::trace::WatchSpans;
 use crate::traffic::Meter;
 
@@ -49,11 +49,11 @@ const SENT_IN_A_ROW_MAX: usize = 16;
 pub fn watch(call: Call, messages: Messages) -> impl FnMut(&mut Context<'_>) -> PollMessage + Send + 'static {
     let (member, meter) = (call.member.clone(), call.meter.clone());
     let uses_gateway = call.uses_gateway;
-    let limit_bytes = super::message_limit(&member);
+    let limit_bytes = crate::rpc::message_limit(&member);
     let mut stream = member.hub().open(meter.memory());
     let audited = call.audited.clone().into_watches();
     let spans = WatchSpans::of(&call.span);
-    let leaves = super::steer::watch_moves(&call, stream.sender());
+    let leaves = crate::rpc::steps::steer::watch_moves(&call, stream.sender());
     let mut requests =
         Box::pin(handle_requests(call, messages, stream.sender(), audited.clone(), spans.clone()));
     let mut sent_in_a_row = 0;
@@ -111,7 +111,7 @@ async fn handle_requests(
     spans: Option<Arc<WatchSpans>>,
 ) -> Result<(), Status> {
     tokio::select! {
-        ended = read_requests(&call, messages, &sender, audited.as_deref(), spans.as_deref()) => ended.inspect_err(|status| super::log_receive_error(&call.member, status, "watch")),
+        ended = read_requests(&call, messages, &sender, audited.as_deref(), spans.as_deref()) => ended.inspect_err(|status| crate::rpc::shapes::log_receive_error(&call.member, status, "watch")),
         () = request_progress(&call.member, &sender) => Ok(()),
     }
 }
@@ -249,7 +249,7 @@ fn encode_outputs(member: &Member, meter: &Meter, outputs: Vec<WatchOutput>, lim
 /// Estimates the buffer size for an output, without large events, which are not copied.
 fn buffer_bytes(output: &WatchOutput) -> usize {
     const RESPONSE_OVERHEAD_BYTES: usize = 64;
-    let copied = |piece: &&Bytes| piece.len() < grpc::response_body::ZERO_COPY_MIN_BYTES;
+    let copied = |piece: &&Bytes| piece.len() < grpc::message::ZERO_COPY_MIN_BYTES;
     let each = match &output.kind {
         Kind::Events { events, .. } => {
             let events = events.encoded().iter().filter(copied);

@@ -5,14 +5,15 @@ use engine::status::{self, OrStatus, Status};
 use mvcc::RangeQuery;
 use proto::etcdserverpb as pb;
 
-use super::{Call, footprint};
+use super::footprint;
 use crate::member::Member;
+use crate::rpc::Call;
 use crate::write::Write;
 
 /// Checks that a write fits into the quota. Otherwise raises the NOSPACE alarm, which blocks the writes of all clients.
 /// Therefore the alarm is only raised if the user may make the write, and by a member that is up to date.
 #[inline]
-pub(super) async fn check_quota(
+pub(in crate::rpc) async fn check_quota(
     member: &Member,
     auth_info: &AuthInfo,
     write: &impl Write,
@@ -30,7 +31,7 @@ pub(super) async fn check_quota(
 }
 
 /// Checks that the result of [`Call::tombstone_bytes`] fits into the volumes.
-pub(super) fn check_tombstones(member: &Member, bytes: u64) -> Result<(), Status> {
+pub(in crate::rpc) fn check_tombstones(member: &Member, bytes: u64) -> Result<(), Status> {
     let is_too_large = bytes > 0 && member.store().tombstone_bytes_max().is_some_and(|max| bytes > max);
     if is_too_large { Err(status::DELETE_TOO_LARGE) } else { Ok(()) }
 }
@@ -38,7 +39,7 @@ pub(super) fn check_tombstones(member: &Member, bytes: u64) -> Result<(), Status
 impl Call {
     /// Returns the space for the ranges that a write deletes, or 0 if that cannot be too much.
     #[inline]
-    pub(super) async fn tombstone_bytes(
+    pub(in crate::rpc) async fn tombstone_bytes(
         &self,
         auth_info: &AuthInfo,
         write: &impl Write,

@@ -2,7 +2,7 @@
 //! value is the proclaimed value.
 
 use engine::status::{self, Status};
-use grpc::response_body::Message;
+use grpc::message::Message;
 use mvcc::watch::{Kind, WatchOutput, WatchSpec};
 use prost::Message as _;
 use proto::etcdserverpb as pb;
@@ -12,7 +12,7 @@ use proto::v3electionpb as electionpb;
 
 use super::claim::{self, Claim, ClaimClient as _};
 use super::recipe::{self, LocalClient};
-use super::{Call, Sink, send_and_wait};
+use crate::rpc::{Call, Sink, send_and_wait};
 
 /// Election/Campaign: responds when the caller is elected.
 pub async fn campaign(

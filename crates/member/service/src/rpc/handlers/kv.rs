@@ -11,7 +11,7 @@ use engine::status::{self, OrStatus, Status};
 use engine::thread::background::Cancellation;
 use engine::{AuthInfo, Field};
 use grpc::memory::{Reservation, Stage};
-use grpc::response_body::{Message, Records, list_len};
+use grpc::message::{Message, Records, list_len};
 use mvcc::{MaybeLazyRange, RangeQuery, RangeResult};
 use prost::Message as _;
 use prost::encoding::{self, WireType};
@@ -20,12 +20,13 @@ use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use store::permission::PermissionCheck;
 use store::{ApplyError, DecodeTxnError, Response};
 
-use super::fields::{self, Part};
-use super::memory::{NEGLIGIBLE_BYTES, Returned};
-use super::space::check_quota;
-use super::{Call, KEYS_PER_LOOP_MAX, Sink, footprint, frame, send_and_wait, steer};
 use crate::audit::AuditedCall;
 use crate::member::Member;
+use crate::rpc::steps::fields::{self, Part};
+use crate::rpc::steps::memory::{NEGLIGIBLE_BYTES, Returned};
+use crate::rpc::steps::space::check_quota;
+use crate::rpc::steps::{footprint, steer};
+use crate::rpc::{Call, KEYS_PER_LOOP_MAX, Sink, frame, send_and_wait};
 use crate::trace::{Span, StreamedRange};
 
 /// The result of a range. The records may be read from the store only when they are sent.

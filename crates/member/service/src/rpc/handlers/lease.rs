@@ -6,14 +6,14 @@ use engine::Field;
 use engine::peer::rpc_client;
 use engine::status::{self, OrStatus, Status};
 use engine::thread::background::Cancellation;
-use grpc::response_body::Message;
+use grpc::message::Message;
 use proto::etcdserverpb as pb;
 use store::Response;
 use tokio::time::Instant;
 
-use super::Call;
 use crate::leases::RETRY;
 use crate::member::Member;
+use crate::rpc::Call;
 
 /// Estimated memory for listing one lease, and one key of a lease.
 const LISTED_LEASE_BYTES: usize = 32;
@@ -22,7 +22,7 @@ const LISTED_KEY_BYTES: usize = 256;
 /// Lease/LeaseGrant.
 pub async fn grant(call: Call, mut request: pb::LeaseGrantRequest) -> Result<pb::LeaseGrantResponse, Status> {
     let auth_info = call.user().await?;
-    super::space::check_quota(&call.member, &auth_info, &request).await?;
+    crate::rpc::steps::space::check_quota(&call.member, &auth_info, &request).await?;
     while request.id == 0 {
         request.id = (call.member.next_id() & (i64::MAX as u64)) as i64;
     }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use engine::status::{self, IntoStatus, Status};
+use grpc::message::{LazyRecords, Records};
 use grpc::refusals::Refusals;
-use grpc::response_body::{LazyRecords, Records};
 use mvcc::LazyRange;
 
 struct StoredRecords(Box<LazyRange>, Arc<Refusals>);
@@ -56,7 +56,8 @@ fn read_error(error: &mvcc::Error, refusals: &Refusals) -> Status {
 
 #[cfg(test)]
 mod tests {
-    use grpc::response_body::{Body, Message};
+    use grpc::message::Message;
+    use grpc::response_body::Body;
     use http::HeaderValue;
 
     use super::*;

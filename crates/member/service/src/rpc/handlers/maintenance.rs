@@ -10,7 +10,7 @@ use engine::copy::{CopyError, PinnedCopy};
 use engine::status::{self, OrStatus, Status};
 use engine::thread::background::Cancellation;
 use engine::transfers::Transfer;
-use grpc::response_body::{Batch, Message};
+use grpc::message::{Batch, Message};
 use logging as log;
 use prost::Message as _;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
@@ -20,8 +20,8 @@ use proto::membershippb as mpb;
 use sha2::{Digest, Sha256};
 use store::{Response, Version};
 
-use super::{Call, Sink};
 use crate::member::Member;
+use crate::rpc::{Call, Sink};
 
 /// Size of the database chunk in a snapshot response, in bytes.
 const SNAPSHOT_CHUNK: usize = 32 * 1024;

@@ -13,8 +13,10 @@ use proto::mvccpb::KeyValue;
 use store::Session;
 
 use super::claim::{self, ClaimClient};
-use super::{Call, Sink, footprint, kv, lease};
+use super::{kv, lease};
 use crate::member::Member;
+use crate::rpc::steps::footprint;
+use crate::rpc::{Call, Sink};
 
 /// TTL in seconds of leases that are created for clients without one.
 const SESSION_TTL: i64 = 60;
@@ -40,7 +42,7 @@ where
     W: Future<Output = Result<A, Status>> + Send + 'static,
 {
     |call, request| {
-        let method = Method::of_path(super::path_of(&call.head));
+        let method = Method::of_path(crate::rpc::path_of(&call.head));
         let waits = matches!(method, Some(Method::Lock | Method::ElectionCampaign));
         let (member, work) = (call.member.clone(), handler(call, request));
         Box::pin(async move {
@@ -183,7 +185,7 @@ impl ClaimClient for LocalClient {
         member.stats().count_reads(1);
         let kv = member.store().kv();
         // A name may be the prefix of many other keys, which are all visited to find the oldest.
-        if kv.is_short(&claim::oldest(prefix), super::KEYS_PER_LOOP_MAX) {
+        if kv.is_short(&claim::oldest(prefix), crate::rpc::KEYS_PER_LOOP_MAX) {
             return read(kv);
         }
         let kv = kv.clone();

@@ -3,7 +3,7 @@
 use engine::stats::Summary;
 use engine::status::Status;
 
-use super::Call;
+use crate::rpc::Call;
 
 /// Summarizes a request when its handler ends late, also with an error or at its deadline.
 pub struct SummaryGuard<'a, R: Summary>(&'a Call, &'a R);
@@ -14,19 +14,19 @@ impl<R: Summary> Drop for SummaryGuard<'_, R> {
         let Call { member, meter, head, .. } = self.0;
         let expected = member.config().warning_unary_request_duration;
         if !expected.is_zero() && meter.stats.started_at().elapsed() > expected {
-            meter.summarize(super::path_of(head), self.1);
+            meter.summarize(crate::rpc::path_of(head), self.1);
         }
     }
 }
 
 impl Call {
-    pub(super) fn summarize_if_slow<'a, R: Summary>(&'a self, request: &'a R) -> SummaryGuard<'a, R> {
+    pub(in crate::rpc) fn summarize_if_slow<'a, R: Summary>(&'a self, request: &'a R) -> SummaryGuard<'a, R> {
         SummaryGuard(self, request)
     }
 
     /// Logs a read that has taken longer than `--warning-apply-duration`. As in etcd, the wait for a quorum counts.
     #[inline]
-    pub(super) fn log_if_slow<T>(
+    pub(in crate::rpc) fn log_if_slow<T>(
         &self,
         kind: &'static str,
         request: &impl Summary,

@@ -5,9 +5,9 @@ use engine::status::{OrStatus, Status};
 use proto::etcdserverpb as pb;
 use proto::v3lockpb as lockpb;
 
-use super::Call;
 use super::claim::Claim;
 use super::recipe::{self, LocalClient};
+use crate::rpc::Call;
 
 /// Lock/Lock.
 pub async fn lock(call: Call, request: lockpb::LockRequest) -> Result<lockpb::LockResponse, Status> {

@@ -10,8 +10,8 @@ use proto::etcdserverpb::request_op::Request;
 use store::ApplyError;
 use store::permission::PermissionCheck;
 
-use super::Call;
-use super::KEYS_PER_LOOP_MAX;
+use crate::rpc::Call;
+use crate::rpc::KEYS_PER_LOOP_MAX;
 
 /// A response of this size takes no more memory than its call, and needs no reservation.
 pub const NEGLIGIBLE_BYTES: usize = 4 << 10;
@@ -79,7 +79,7 @@ impl Outcome {
 
 impl Call {
     /// Waits until a response of `bytes` may be built.
-    pub(super) async fn reserve(&self, bytes: usize) -> Option<Reservation> {
+    pub(in crate::rpc) async fn reserve(&self, bytes: usize) -> Option<Reservation> {
         if bytes <= NEGLIGIBLE_BYTES {
             return None;
         }
@@ -93,7 +93,7 @@ impl Call {
     /// Waits until the response with these records may be built. A request is refused if it could write and then
     /// withhold its response.
     /// A user whom `check` rejects causes no long read, and learns nothing about the size of the records.
-    pub(super) async fn reserve_records(
+    pub(in crate::rpc) async fn reserve_records(
         &self,
         returned: Returned,
         auth_info: &AuthInfo,

@@ -10,7 +10,7 @@ use futures_util::future::{BoxFuture, FutureExt as _, Shared};
 use store::Session;
 use store::auth::NEVER_OLD;
 
-use super::Call;
+use crate::rpc::Call;
 
 pub struct Login {
     /// `None` if the token was not valid when the stream opened, or its user has no password. The stream polls this even

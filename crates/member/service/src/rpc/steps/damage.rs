@@ -11,7 +11,8 @@ use store::permission::PermissionCheck;
 use store::txn::ReadScope;
 use store::{ApplyError, FatalKind};
 
-use super::{Call, steer};
+use super::steer;
+use crate::rpc::Call;
 
 /// A list up to this length is read before its response begins. It takes no more memory than one chunk of a longer list.
 const SHORT_LIST_BYTES_MAX: usize = 32 << 10;
@@ -20,7 +21,7 @@ const TRIAL_KEYS_PER_LOOP_MAX: usize = 16;
 
 impl Call {
     /// Reads a short list at once. Reads a long one on trial if the database is known to be damaged.
-    pub(super) async fn check_range(
+    pub(in crate::rpc) async fn check_range(
         &self,
         found: Result<MaybeLazyRange, mvcc::Error>,
         query: &RangeQuery,
@@ -44,7 +45,11 @@ impl Call {
     }
 
     /// Returns the status of a read-only txn that has failed.
-    pub(super) async fn read_only_txn_failed(&self, error: ApplyError, request: &pb::TxnRequest) -> Status {
+    pub(in crate::rpc) async fn read_only_txn_failed(
+        &self,
+        error: ApplyError,
+        request: &pb::TxnRequest,
+    ) -> Status {
         let ApplyError::Fatal(FatalKind::UnreadableRecord, damage) = error else {
             return error.into_status();
         };
@@ -56,7 +61,7 @@ impl Call {
     /// would lose its response.
     ///
     /// The client is not sent to another member, because this one would have to apply the entry too.
-    pub(super) async fn check_reads_of_write(
+    pub(in crate::rpc) async fn check_reads_of_write(
         &self,
         reads: impl FnOnce(ReadScope) -> Vec<RangeQuery>,
         auth_info: &AuthInfo,
@@ -76,7 +81,7 @@ impl Call {
         Err(Box::pin(self.explain_damage(damage.to_string(), reads)).await)
     }
 
-    pub(super) fn may_read(&self, auth_info: &AuthInfo, key: &[u8]) -> bool {
+    pub(in crate::rpc) fn may_read(&self, auth_info: &AuthInfo, key: &[u8]) -> bool {
         self.member.store().check(auth_info.identity(), |permission| permission.read(key, b"")).is_ok()
     }
 

@@ -19,8 +19,8 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use super::intercept::Unmet;
-use super::{Call, Client, Remote, path_of};
 use crate::member::Member;
+use crate::rpc::{Call, Client, Remote, path_of};
 
 /// Like [`status::SICK`], if no other member is known to serve.
 const CUT_OFF: Status = Status::referring(Referral::Reconnect, refusal::CUT_OFF);

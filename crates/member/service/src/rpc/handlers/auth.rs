@@ -8,8 +8,8 @@ use proto::authpb::Permission;
 use proto::etcdserverpb as pb;
 use store::Response;
 
-use super::Call;
 use super::auth_log::AuthLog;
+use crate::rpc::Call;
 
 /// Maximum password length of bcrypt, in bytes.
 const PASSWORD_BYTES_MAX: usize = 72;

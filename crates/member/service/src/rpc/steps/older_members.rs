@@ -9,11 +9,11 @@ use proto::etcdserverpb as pb;
 use store::ApplyError;
 use store::permission::PermissionCheck;
 
-use super::Call;
+use crate::rpc::Call;
 
 impl Call {
     /// Checks the permissions for a request before it is proposed.
-    pub(super) async fn check_for_older_members(
+    pub(in crate::rpc) async fn check_for_older_members(
         &self,
         auth_info: &AuthInfo,
         check: impl Fn(&PermissionCheck<'_>) -> Result<(), ApplyError>,
@@ -28,7 +28,10 @@ impl Call {
     }
 
     /// Refuses nested puts during NOSPACE, which Go etcd executes before 3.5.33, 3.6.14 and 3.7.1.
-    pub(super) async fn check_space_for_older_members(&self, request: &pb::TxnRequest) -> Result<(), Status> {
+    pub(in crate::rpc) async fn check_space_for_older_members(
+        &self,
+        request: &pb::TxnRequest,
+    ) -> Result<(), Status> {
         let is_full = || self.member.store().alarms().is_active(pb::AlarmType::Nospace);
         if !store::quota::has_only_nested_puts(request) || !is_full() {
             return Ok(());
@@ -39,7 +42,7 @@ impl Call {
     }
 
     /// Refuses a txn that would read a compacted or future revision.
-    pub(super) async fn check_revisions_for_older_members(
+    pub(in crate::rpc) async fn check_revisions_for_older_members(
         &self,
         request: &pb::TxnRequest,
     ) -> Result<(), Status> {

@@ -7,15 +7,17 @@ use engine::status::{OrStatus, Status};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use grpc::frame::{self, Messages};
-use grpc::response_body::{Batch, Message};
+use grpc::message::{Batch, Message};
 use prost::Message as _;
 use proto::etcdserverpb as pb;
 use replica::Confirmation;
 use tokio::time::Instant;
 
-use super::fields::{self, Part};
-use super::{Call, lease, steer};
+use super::lease;
 use crate::leases::{self, BATCH_MAX, KeepAlive, unanswered};
+use crate::rpc::Call;
+use crate::rpc::steps::fields::{self, Part};
+use crate::rpc::steps::steer;
 use crate::trace::Span;
 
 /// Maximum number of responses that are encoded at a time.
@@ -140,7 +142,8 @@ async fn check(
     requests: Vec<Received>,
     permitted: &mut Vec<(KeepAlive, Span)>,
 ) -> Result<bool, Status> {
-    let failed = |status: &Status| super::log_receive_error(&call.member, status, "lease-keepalive");
+    let failed =
+        |status: &Status| crate::rpc::shapes::log_receive_error(&call.member, status, "lease-keepalive");
     let mut user = None;
     for received in requests {
         let Some(bytes) = received.inspect_err(failed)? else { return Ok(false) };

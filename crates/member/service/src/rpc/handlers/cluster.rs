@@ -12,8 +12,8 @@ use proto::etcdserverpb as pb;
 use store::Members;
 use tokio::time::Instant;
 
-use super::Call;
 use crate::member::Member;
+use crate::rpc::Call;
 use golang::hex;
 
 /// A learner may be promoted when its log reaches this fraction of the leader's log.

@@ -12,8 +12,8 @@ use proto::methods::Method;
 use store::permission::PermissionCheck;
 use store::{ApplyError, Session};
 
-use super::Call;
 use crate::member::Member;
+use crate::rpc::Call;
 
 /// A stream that requires a leader ends after this number of election timeouts without one.
 const LEADERLESS_ELECTIONS: u32 = 3;
