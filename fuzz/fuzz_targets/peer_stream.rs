@@ -6,8 +6,8 @@
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use member::peer_codec::{ChunkBuffer, Decoder, Encoder, Kind, LastEntries};
 use raft::{MemberId, Message};
+use supervisor::peer_codec::{ChunkBuffer, Decoder, Encoder, Kind, LastEntries};
 
 fn read(kind: Kind, bytes: &[u8], piece: usize) -> Vec<Message> {
     let mut decoder = Decoder::new(kind, MemberId(1), MemberId(2));

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use golang::Url;
-use member::config::{ClusterState, Config, check};
-use member::{Host, RunningMember};
+use supervisor::config::{ClusterState, Config, check};
+use supervisor::{Host, RunningMember};
 use tempfile::TempDir;
 
 use crate::{Error, Member, ports};

@@ -1,6 +1,6 @@
 //! Why a member does not start.
 
-use member::End;
+use supervisor::End;
 
 /// The reason why a member does not start.
 #[derive(Debug, thiserror::Error)]

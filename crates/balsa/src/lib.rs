@@ -28,9 +28,9 @@ mod running;
 pub use builder::Builder;
 pub use client::{self, Client};
 pub use error::{Error, ErrorKind};
-pub use member::{End, Fatal};
 pub use proto;
 pub use running::Member;
+pub use supervisor::{End, Fatal};
 
 /// Compiles and runs the examples of the manual.
 #[cfg(doctest)]
@@ -42,7 +42,7 @@ struct Manual;
 /// Later releases add fields and variants.
 pub mod config {
     pub use golang::{Scheme, Url};
-    pub use member::config::{
+    pub use supervisor::config::{
         Audit, AuditMode, Backup, ClusterState, Config, Discovery, EmulatedVersion, FeatureGates, Metrics,
         Tracing,
     };

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use client::{Client, Options};
-use member::{End, RunningMember};
+use supervisor::{End, RunningMember};
 
 use crate::builder::SharedDir;
 

@@ -135,7 +135,7 @@ impl Dialer {
             };
         }
         let address = &self.endpoint.address;
-        match timeout(self.timeout, system::net::connect(address, None)).await {
+        match timeout(self.timeout, nonblocking::net::connect(address, None)).await {
             Ok(Ok(socket)) => Ok(Box::new(socket)),
             Ok(Err(error)) => Err(format!("dial tcp {address}: {}", reason(&error))),
             Err(_) => Err(format!("dial tcp {address}: i/o timeout")),

@@ -1,6 +1,6 @@
 //! Discovery of members by DNS SRV records.
 
-use system::net::Resolver;
+use nonblocking::net::Resolver;
 
 /// Returns the client endpoints of the cluster in `domain`, those with TLS first. `name` distinguishes several clusters
 /// in one domain, and may be empty.

@@ -7,9 +7,9 @@ use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use member::config::Config;
 use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, Signal, sigaction};
 use signal_hook::consts::SIGBUS;
+use supervisor::config::Config;
 
 use crate::log;
 
@@ -26,7 +26,7 @@ static TO_REPORTER: OnceLock<PipeWriter> = OnceLock::new();
 pub fn report(config: &Config) -> io::Result<()> {
     let (mut reader, writer) = io::pipe()?;
     let _ = TO_REPORTER.set(writer);
-    let (database, marker) = (config.db_path(), config.member_dir().join(member::BUS_ERROR_MARKER));
+    let (database, marker) = (config.db_path(), config.member_dir().join(supervisor::BUS_ERROR_MARKER));
     let step = match config.auto_repair || !config.members_file.is_empty() {
         true => "restart the member, which then checks its database, and gets a new one if necessary",
         false => {

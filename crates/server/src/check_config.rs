@@ -5,8 +5,8 @@ use std::io;
 use std::path::Path;
 use std::process::ExitCode;
 
-use member::StartError;
-use member::config::Config;
+use supervisor::StartError;
+use supervisor::config::Config;
 
 use crate::config::{self, Exit};
 use crate::log::{self, Level};
@@ -47,7 +47,7 @@ fn check(config: &Config) -> Result<(), StartError> {
     }
 
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(member::check(config))
+    runtime.block_on(supervisor::check(config))
 }
 
 /// Creates no file, because that would belong to the user who runs the check.

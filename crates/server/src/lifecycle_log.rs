@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use disk::{Disk, OsDisk};
-use member::{BootstrapError, ClientTlsError, SelfSignedError};
+use supervisor::{BootstrapError, ClientTlsError, SelfSignedError};
 
 use crate::config::{Config, Discovery};
 use crate::log::{self, REMOVED};

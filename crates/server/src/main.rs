@@ -1,5 +1,5 @@
 //! The program `etcd`: flags and the configuration file, log outputs, signals, the limit of open files, and systemd.
-//! Only this crate ends the process. The member itself is in the crate `member`, and the proxies are in `proxy`.
+//! Only this crate ends the process. The member itself is in the crate `supervisor`, and the proxies are in `proxy`.
 //!
 //! To run a member within another program, use the crate `balsa`. The tests in `tests/` start the binary.
 

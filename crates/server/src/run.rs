@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use member::{End, Fatal, Host, RunningMember, StartError};
+use supervisor::{End, Fatal, Host, RunningMember, StartError};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::config::{self, Config};
@@ -70,15 +70,15 @@ fn exit(fatal: &Fatal) {
 /// Like [`exit`], but lets a member with a damaged database stop and repair itself.
 fn exit_unless_repairable(fatal: &Fatal) {
     match fatal.is_damaged_database() {
-        true => log::error!(fatal.what, "error" = member::without_advice(&fatal.error).to_owned()),
+        true => log::error!(fatal.what, "error" = supervisor::without_advice(&fatal.error).to_owned()),
         false => exit(fatal),
     }
 }
 
 /// Like [`exit`], but lets a member that cannot use its data stop, and wait for its repair or replacement.
 fn exit_unless_data_is_unusable(fatal: &Fatal) {
-    match fatal.finding().is_some_and(member::permits_wait) {
-        true => log::error!(fatal.what, "error" = member::without_advice(&fatal.error).to_owned()),
+    match fatal.finding().is_some_and(supervisor::permits_wait) {
+        true => log::error!(fatal.what, "error" = supervisor::without_advice(&fatal.error).to_owned()),
         false => exit(fatal),
     }
 }

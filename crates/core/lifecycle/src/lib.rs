@@ -1,4 +1,4 @@
-//! Decides what a member does between two runs. The loop in `member/src/steps.rs` and the simulator execute the
+//! Decides what a member does between two runs. The loop in `supervisor/src/steps.rs` and the simulator execute the
 //! [`Step`]s, and report each result as an [`Event`].
 //!
 //! This crate is internal to Balsa. Its API may change in any release.

@@ -20,7 +20,7 @@ pub struct Listed {
 impl Listed {
     /// Returns whether this entry means `member`. URLs decide, because a member has no name until it has started.
     pub fn is(&self, member: &Member) -> bool {
-        initial::same_urls(&self.peer_urls, &member.peer_urls)
+        bootstrap::same_urls(&self.peer_urls, &member.peer_urls)
     }
 
     /// Returns whether this entry cannot be added while `member` is there.
@@ -54,7 +54,7 @@ impl List {
         if pairs.is_empty() {
             return Err("it names no member; write one NAME=URL on each line".into());
         }
-        let members = initial::members(initial::parse(&pairs.join(","))?, "")
+        let members = bootstrap::members(bootstrap::parse(&pairs.join(","))?, "")
             .map_err(|_| "it has a URL twice; give each member its own")?;
         let mut list = Vec::from_iter(
             members.into_iter().map(|Member { name, peer_urls, .. }| Listed { name, peer_urls }),

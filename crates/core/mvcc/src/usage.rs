@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 
 use backend::YieldBudget;
 use bytes::Bytes;
-use load::SpaceUse;
+use usage::SpaceUse;
 
 use crate::KvReader;
 use crate::index::KeyRange;
@@ -30,14 +30,14 @@ impl KvReader {
         while let Some(range) = rest {
             let index = self.shared.index.read();
             let last = index.visit(&range, self.current_revision(), KEYS_PER_LOCK, |key, meta| {
-                let (prefix, size) = (load::prefix_of(key), u64::from(meta.record_len) + RECORD_BYTES);
+                let (prefix, size) = (usage::prefix_of(key), u64::from(meta.record_len) + RECORD_BYTES);
                 bytes += size;
                 if meta.version > 1 && meta.modified.main > compacted {
                     let oldest = index
                         .get(key, compacted)
                         .filter(|oldest| oldest.create_revision == meta.create_revision);
                     let versions = meta.version.abs_diff(oldest.map_or(1, |oldest| oldest.version));
-                    rewritten.insert(key[..key.len().min(load::PREFIX_BYTES_MAX)].to_vec(), versions * size);
+                    rewritten.insert(key[..key.len().min(usage::PREFIX_BYTES_MAX)].to_vec(), versions * size);
                 }
                 match prefixes.get_mut(prefix) {
                     Some(sum) => *sum += size,
@@ -57,7 +57,7 @@ impl KvReader {
         let [largest_prefixes, rewritten_keys] = [prefixes, rewritten].map(|sizes| {
             largest(sizes, LISTED_MAX)
                 .into_iter()
-                .map(|(name, bytes)| (load::prefix_text(&name), bytes))
+                .map(|(name, bytes)| (usage::prefix_text(&name), bytes))
                 .collect()
         });
         let (history_bytes, free_bytes) =

@@ -60,7 +60,7 @@ impl Quota {
 
     /// Returns what the user must raise to get a higher quota.
     pub fn setting(self) -> &'static str {
-        if self.is_lowered() { load::VOLUMES_SETTING } else { "--quota-backend-bytes" }
+        if self.is_lowered() { usage::VOLUMES_SETTING } else { "--quota-backend-bytes" }
     }
 
     pub(crate) fn has_space(self, size_bytes: impl FnOnce() -> u64, cost_bytes: u64) -> bool {

@@ -42,7 +42,7 @@
 //! | fixed limits of queued proposals, reads and snapshots | a run has too few requests to reach them | `node/tests/limits.rs`, `replica/src/apply.rs` |
 //! | two clusters with the same ids | the checkers know one log | `server/tests/cluster/repair.rs` |
 //! | users and tokens | they belong to client connections | `store/tests`, `server/tests` |
-//! | the threads and tasks of `member` that pass jobs and results between the stages, and their timers | they use threads, clocks and sockets; [`process`] passes the same values | `server/tests/cluster`, `server/tests/member` |
+//! | the threads and tasks of `engine` that pass jobs and results between the stages, and their timers | they use threads, clocks and sockets; [`process`] passes the same values | `server/tests/cluster`, `server/tests/member` |
 //! | data races within a step | steps are atomic here | `loom` for the mailbox and the queues of watch events, in `search/tests/threads`; tests with threads for other locks and atomics |
 //!
 //! # Structure

@@ -19,40 +19,40 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("disk", &[]),
     ("wal", &["disk", "raft", "proto"]),
     ("backend", &["disk"]),
-    ("mvcc", &["kubestore", "backend", "load", "proto"]),
-    ("store", &["golang", "mvcc", "load", "backend", "disk", "proto"]),
-    ("replica", &["initial", "node", "store", "mvcc", "load", "backend", "wal", "disk", "raft", "proto"]),
-    ("tls", &["system"]),
-    ("system", &[]),
+    ("mvcc", &["kubestore", "backend", "usage", "proto"]),
+    ("store", &["golang", "mvcc", "usage", "backend", "disk", "proto"]),
+    ("replica", &["bootstrap", "node", "store", "mvcc", "usage", "backend", "wal", "disk", "raft", "proto"]),
+    ("tls", &["nonblocking"]),
+    ("nonblocking", &[]),
     ("audit", &[]),
-    ("load", &["kubestore"]),
+    ("usage", &["kubestore"]),
     ("golang", &[]),
     ("kubestore", &[]),
     ("cli", &["golang"]),
     ("terminal", &["cli", "golang"]),
-    ("initial", &["golang", "store", "wal", "raft"]),
-    ("membership", &["disk", "golang", "initial", "store", "wal"]),
-    ("lifecycle", &["initial", "membership", "replica", "store"]),
-    ("restore", &["replica", "golang", "initial", "store", "mvcc", "backend", "wal", "disk", "raft"]),
+    ("bootstrap", &["golang", "store", "wal", "raft"]),
+    ("membership", &["disk", "golang", "bootstrap", "store", "wal"]),
+    ("lifecycle", &["bootstrap", "membership", "replica", "store"]),
+    ("restore", &["replica", "golang", "bootstrap", "store", "mvcc", "backend", "wal", "disk", "raft"]),
     ("backup", &["replica", "store", "mvcc", "backend", "wal", "disk", "raft", "proto"]),
     ("pitr", &["backup", "replica", "store", "mvcc", "backend", "wal", "disk", "raft"]),
-    ("objects", &["system", "backup", "disk", "http1", "tls"]),
+    ("objects", &["nonblocking", "backup", "disk", "http1", "tls"]),
     ("logging", &["disk", "golang", "tls"]),
-    ("grpc", &["system", "golang", "http2", "logging", "proto", "tls"]),
+    ("grpc", &["nonblocking", "golang", "http2", "logging", "proto", "tls"]),
     ("introspect", &["grpc"]),
-    ("settings", &["golang", "initial", "logging", "store", "tls"]),
+    ("settings", &["golang", "bootstrap", "logging", "store", "tls"]),
     (
         "engine",
         &[
-            "system",
+            "nonblocking",
             "backend",
             "disk",
             "golang",
             "grpc",
             "http1",
-            "initial",
+            "bootstrap",
             "introspect",
-            "load",
+            "usage",
             "logging",
             "mvcc",
             "link",
@@ -69,17 +69,17 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "service",
         &[
-            "system",
+            "nonblocking",
             "audit",
             "backend",
             "engine",
             "golang",
             "grpc",
             "http2",
-            "initial",
+            "bootstrap",
             "introspect",
             "json",
-            "load",
+            "usage",
             "logging",
             "mvcc",
             "node",
@@ -95,11 +95,11 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "upkeep",
         &[
-            "system",
+            "nonblocking",
             "tls",
             "membership",
-            "initial",
-            "load",
+            "bootstrap",
+            "usage",
             "backend",
             "backup",
             "disk",
@@ -118,9 +118,9 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "member",
+        "supervisor",
         &[
-            "system",
+            "nonblocking",
             "start",
             "disk",
             "lifecycle",
@@ -136,14 +136,14 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "start",
         &[
-            "system",
+            "nonblocking",
             "backend",
             "client",
             "disk",
             "engine",
             "golang",
             "grpc",
-            "initial",
+            "bootstrap",
             "lifecycle",
             "logging",
             "membership",
@@ -161,11 +161,11 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     (
         "proxy",
-        &["system", "cli", "client", "golang", "grpc", "http2", "introspect", "logging", "proto", "tls"],
+        &["nonblocking", "cli", "client", "golang", "grpc", "http2", "introspect", "logging", "proto", "tls"],
     ),
-    ("server", &["member", "proxy", "cli", "logging", "disk", "golang", "initial", "store", "tls"]),
-    ("balsa", &["member", "client", "golang", "proto", "tls"]),
-    ("client", &["system", "http1", "tls", "proto"]),
+    ("server", &["supervisor", "proxy", "cli", "logging", "disk", "golang", "bootstrap", "store", "tls"]),
+    ("balsa", &["supervisor", "client", "golang", "proto", "tls"]),
+    ("client", &["nonblocking", "http1", "tls", "proto"]),
     ("http1", &[]),
     ("http2", &[]),
     ("json", &["proto"]),
@@ -174,10 +174,10 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         "salvage",
         &["replica", "wal", "store", "restore", "raft", "proto", "mvcc", "kubernetes", "disk", "backend"],
     ),
-    ("diagnosis", &["client", "golang", "load", "proto", "tls"]),
+    ("diagnosis", &["client", "golang", "usage", "proto", "tls"]),
     (
         "revert",
-        &["client", "golang", "kubernetes", "load", "restore", "store", "mvcc", "backend", "disk", "proto"],
+        &["client", "golang", "kubernetes", "usage", "restore", "store", "mvcc", "backend", "disk", "proto"],
     ),
     (
         "console",
@@ -198,9 +198,9 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "etcdctl",
         &[
-            "system",
+            "nonblocking",
             "membership",
-            "load",
+            "usage",
             "cli",
             "golang",
             "client",
@@ -217,11 +217,11 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "offline",
         &[
-            "system",
+            "nonblocking",
             "cli",
             "terminal",
             "golang",
-            "initial",
+            "bootstrap",
             "restore",
             "tls",
             "store",
@@ -236,7 +236,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         "etcdutl",
         &[
             "pitr",
-            "system",
+            "nonblocking",
             "salvage",
             "tls",
             "offline",
@@ -284,8 +284,22 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "bench",
         &[
-            "system", "cli", "terminal", "client", "cluster", "golang", "http2", "tls", "node", "store",
-            "mvcc", "backend", "wal", "disk", "raft", "proto",
+            "nonblocking",
+            "cli",
+            "terminal",
+            "client",
+            "cluster",
+            "golang",
+            "http2",
+            "tls",
+            "node",
+            "store",
+            "mvcc",
+            "backend",
+            "wal",
+            "disk",
+            "raft",
+            "proto",
         ],
     ),
     ("cluster", &[]),
@@ -324,7 +338,7 @@ const ASYNC: &[&str] = &[
     "torture",
     "server",
     "balsa",
-    "member",
+    "supervisor",
     "engine",
     "start",
     "service",
@@ -333,7 +347,7 @@ const ASYNC: &[&str] = &[
     "grpc",
     "http1",
     "client",
-    "system",
+    "nonblocking",
     "tls",
     "etcdctl",
     "objects",
@@ -344,8 +358,20 @@ const ASYNC: &[&str] = &[
 
 /// Crates with the I/O of members and proxies, which must survive a lack of threads and resolve names in one way.
 const SERVING: &[&str] = &[
-    "server", "member", "engine", "start", "service", "upkeep", "proxy", "grpc", "client", "system", "tls",
-    "objects", "logging", "initial",
+    "server",
+    "supervisor",
+    "engine",
+    "start",
+    "service",
+    "upkeep",
+    "proxy",
+    "grpc",
+    "client",
+    "nonblocking",
+    "tls",
+    "objects",
+    "logging",
+    "bootstrap",
 ];
 
 /// Crates that may read the clock.
@@ -353,7 +379,7 @@ const CLOCKS: &[&str] = &[
     "torture",
     "console",
     "server",
-    "member",
+    "supervisor",
     "engine",
     "start",
     "service",
@@ -362,7 +388,7 @@ const CLOCKS: &[&str] = &[
     "grpc",
     "logging",
     "client",
-    "system",
+    "nonblocking",
     "tls",
     "etcdctl",
     "etcdutl",
@@ -390,7 +416,7 @@ const FILES: &[&str] = &[
     "grpc",
     "logging",
     "client",
-    "system",
+    "nonblocking",
     "tls",
     "etcdctl",
     "etcdutl",
@@ -418,7 +444,7 @@ const UNSAFE: &[&str] = &[
     "crates/core/disk/tests/faults.rs",
     "crates/core/backend/src/bolt/db.rs",
     "crates/server/src/bus_error.rs",
-    "crates/net/system/src/linkage.rs",
+    "crates/net/nonblocking/src/linkage.rs",
     "crates/dev/torture/src/seccomp.rs",
     "crates/dev/torture/src/shaper.rs",
     "crates/dev/torture/src/year/clock.rs",
@@ -627,7 +653,7 @@ fn source(name: &str, text: &str, found: &mut Vec<String>) -> Vec<CodePath> {
                     "this panics if no thread can be started; use system::blocking or thread::Builder",
                 );
             }
-            if krate != "system" && (has("ToSocketAddrs") || has("lookup_host")) {
+            if krate != "nonblocking" && (has("ToSocketAddrs") || has("lookup_host")) {
                 report(path, "names must be resolved with system::net");
             }
         }
@@ -685,7 +711,7 @@ mod tests {
     #[test]
     fn exit_in_a_library_is_reported() {
         let text = "//! x\nfn a() { std::process::exit(1) }\n";
-        assert_eq!(findings("crates/member/member/src/x.rs", text).len(), 1);
+        assert_eq!(findings("crates/member/supervisor/src/x.rs", text).len(), 1);
         assert_eq!(findings("crates/server/src/x.rs", text).len(), 0);
     }
 

@@ -3,11 +3,11 @@ mod replace;
 
 use cli::Format;
 use client::Client;
-use load::health::DataState;
 use proto::etcdserverpb::{
     Member, MemberAddRequest, MemberListRequest, MemberPromoteRequest, MemberRemoveRequest,
     MemberUpdateRequest,
 };
+use usage::health::DataState;
 
 use super::{CONSISTENCY, is_linearizable};
 use crate::call::Call;

@@ -137,7 +137,7 @@ impl Output {
         match self {
             Output::File(file) => file.write(part),
             // The connection must answer pings while a slow reader blocks the pipe.
-            Output::Stdout => system::blocking::run(move || StdoutData.write_all(&part))
+            Output::Stdout => nonblocking::blocking::run(move || StdoutData.write_all(&part))
                 .await
                 .unwrap_or_else(|| Err(io::Error::other("no thread is available"))),
         }

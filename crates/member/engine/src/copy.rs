@@ -163,7 +163,7 @@ impl PinnedCopy {
         let sending = async move {
             let (sender, mut chunks) = mpsc::channel(CHUNKS_MAX);
             let _reading =
-                system::blocking::run_alone("snapshot", move || self.read_all(head, &stats, &sender))?;
+                nonblocking::blocking::run_alone("snapshot", move || self.read_all(head, &stats, &sender))?;
             let mut timer = StallTimer::start(STALL_TIMEOUT);
             while let Some(chunk) = timer.limit(chunks.recv()).await?.transpose()? {
                 let bytes = chunk.len() as u64;

@@ -1,10 +1,10 @@
-//! Lets tasks wait at a [`load::Gate`].
+//! Lets tasks wait at a [`usage::Gate`].
 
-use load::{Demand, Flow, Limits};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
+use usage::{Demand, Flow, Limits};
 
-pub struct Gate(Mutex<load::Gate<oneshot::Sender<()>>>);
+pub struct Gate(Mutex<usage::Gate<oneshot::Sender<()>>>);
 
 /// A place in the queue. Dropping it gives the turn to the next request.
 pub struct Ticket<'a> {
@@ -15,7 +15,7 @@ pub struct Ticket<'a> {
 
 impl Gate {
     pub fn new(limits: Limits) -> Gate {
-        Gate(Mutex::new(load::Gate::new(limits)))
+        Gate(Mutex::new(usage::Gate::new(limits)))
     }
 
     /// Enters if there is room and nobody waits, and returns the cost that is then in progress.

@@ -7,10 +7,10 @@ use std::time::Duration;
 use engine::metrics::{Counter, Family, Gauge, Row};
 use engine::status::{Code, OrStatus, Status};
 use engine::{AuthInfo, Engine};
-use load::QuotaUse;
 use mvcc::prefix_quota::{Decision, InFlight, Reservation};
 use tokio::sync::{Mutex, Notify, Semaphore};
 use tokio::time::{Instant, timeout_at};
+use usage::QuotaUse;
 
 use crate::write::Write;
 
@@ -65,7 +65,7 @@ impl Quotas {
         engine: &Engine,
         auth_info: &AuthInfo,
         write: &impl Write,
-        mut before_wait: impl FnMut() -> load::Flow,
+        mut before_wait: impl FnMut() -> usage::Flow,
     ) -> Result<Option<Permit<'_>>, Status> {
         let (store, mut puts) = (engine.store(), Vec::new());
         write.puts(&mut puts);
@@ -139,15 +139,15 @@ fn refusal(full: &QuotaUse) -> Status {
 
 /// What fills the database, and until when that is reused. Tools ask every second, and an answer visits all keys.
 #[derive(Default)]
-pub struct RecentSpaceUse(Arc<Mutex<Option<(Instant, load::SpaceUse)>>>);
+pub struct RecentSpaceUse(Arc<Mutex<Option<(Instant, usage::SpaceUse)>>>);
 
 impl RecentSpaceUse {
     /// Returns `None` if the database has room, or if the answer is not ready in time.
     pub async fn near_quota(
         &self,
         engine: &Arc<impl std::ops::Deref<Target = Engine> + Send + Sync + 'static>,
-    ) -> Option<load::SpaceUse> {
-        if engine.store().size_bytes() < engine.store().quota_bytes()? / 100 * load::NEAR_QUOTA_PERCENT {
+    ) -> Option<usage::SpaceUse> {
+        if engine.store().size_bytes() < engine.store().quota_bytes()? / 100 * usage::NEAR_QUOTA_PERCENT {
             return None;
         }
         let (mut recent, engine, start) =

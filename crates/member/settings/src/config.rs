@@ -17,7 +17,7 @@ pub struct Config {
     // --- member ---
     /// Name of the member.
     pub name: String,
-    /// Data directory, which contains `member/`. `load` replaces an empty value by `<name>.etcd`.
+    /// Data directory, which contains `member/`. The program replaces an empty value by `<name>.etcd`.
     pub data_dir: String,
     /// Directory of the WAL. Empty means `<data-dir>/member/wal`.
     pub wal_dir: String,

@@ -121,7 +121,7 @@ impl Config {
     /// # Errors
     /// A URL is invalid. The text is etcd's.
     pub fn initial_members(&self) -> Result<BTreeMap<&str, Vec<Url>>, String> {
-        initial::parse(&self.initial_cluster)
+        bootstrap::parse(&self.initial_cluster)
     }
 }
 

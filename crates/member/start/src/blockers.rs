@@ -110,7 +110,7 @@ async fn find_blocker(
 
 async fn inspect_backup(backup: &BackupProbe) -> BackupContent {
     let backup = backup.clone();
-    let content = system::blocking::run(move || backup()).await;
+    let content = nonblocking::blocking::run(move || backup()).await;
     content.unwrap_or_else(|| BackupContent::Unusable("no thread is available".into()))
 }
 

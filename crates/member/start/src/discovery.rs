@@ -43,7 +43,7 @@ pub async fn prepare(config: &Arc<Config>) -> Result<Arc<Config>, Error> {
         prepared.initial_cluster_token.clone_from(&config.discovery.token);
     } else if !config.discovery_srv.is_empty() {
         let setup_error = |reason| Error::Config(format!("error setting up initial cluster: {reason}"));
-        let resolver = system::net::Resolver::of_system();
+        let resolver = nonblocking::net::Resolver::of_system();
         prepared.initial_cluster = dns::initial_cluster(config, &resolver).await.map_err(setup_error)?;
     } else {
         return Ok(config.clone());

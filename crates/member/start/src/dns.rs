@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use client::srv::service_name;
 use golang::Url;
 use logging as log;
+use nonblocking::net::Resolver;
 use settings::Config;
-use system::net::Resolver;
 
 /// Returns the members in the SRV records, in the form of `--initial-cluster`. The member with an address of
 /// `--initial-advertise-peer-urls` gets the name of this member. The others are numbered.

@@ -3,14 +3,14 @@
 
 use std::time::Duration;
 
+use bootstrap::{Retry, same_addresses, same_urls};
 use engine::own_version;
 use engine::peer::client::Dialer;
 use engine::peer::rpc_client::{self, Cluster};
-use initial::{Retry, same_addresses, same_urls};
 use logging as log;
+use nonblocking::net::lookup_blocking;
 use settings::{ClusterState, Config};
 use store::{Member, Version};
-use system::net::lookup_blocking;
 
 use crate::{Error, initial_members, own_member, wait_for_dns};
 

@@ -236,7 +236,7 @@ pub fn forces(config: &Config) -> bool {
 fn plan_first_start(config: &Config, joined: Option<&Cluster>) -> Result<FirstStart, Error> {
     let Some(cluster) = joined else {
         let (initial, member) = new_cluster(config)?;
-        return Ok(FirstStart::Create(Ids { member, cluster: initial::cluster_id(&initial) }, initial));
+        return Ok(FirstStart::Create(Ids { member, cluster: bootstrap::cluster_id(&initial) }, initial));
     };
     let initial = initial_members(config)?;
     own_member(&initial, config)?;
@@ -344,7 +344,7 @@ pub fn new_cluster(config: &Config) -> Result<(Vec<store::Member>, u64), Error> 
 }
 
 fn own_member<'a>(initial: &'a [store::Member], config: &Config) -> Result<&'a store::Member, Error> {
-    initial::find_member(initial, &config.name).map_err(Error::Config)
+    bootstrap::find_member(initial, &config.name).map_err(Error::Config)
 }
 
 /// Returns the members of `--initial-cluster` with their ids, sorted by id.
@@ -355,29 +355,34 @@ pub fn initial_members(config: &Config) -> Result<Vec<store::Member>, Error> {
     let named = config
         .initial_members()
         .map_err(|reason| Error::Config(format!("error setting up initial cluster: {reason}")))?;
-    initial::members(named, &config.initial_cluster_token).map_err(Error::Config)
+    bootstrap::members(named, &config.initial_cluster_token).map_err(Error::Config)
 }
 
 fn check_advertised(config: &Config, own: &store::Member) -> Result<(), Error> {
-    initial::check_advertised(own, &config.advertise_peer_urls, system::net::lookup_blocking, &wait_for_dns())
-        .map_err(Error::Config)
+    bootstrap::check_advertised(
+        own,
+        &config.advertise_peer_urls,
+        nonblocking::net::lookup_blocking,
+        &wait_for_dns(),
+    )
+    .map_err(Error::Config)
 }
 
-/// Returns an [`initial::Retry`] that waits for host names as long as etcd does. The name of a new pod appears in DNS
+/// Returns an [`bootstrap::Retry`] that waits for host names as long as etcd does. The name of a new pod appears in DNS
 /// only some time after its start. Blocks the thread, which has no other work during the start.
 fn wait_for_dns() -> impl Fn(&golang::Url, &std::io::Error) -> bool {
-    let deadline = Instant::now() + initial::RESOLVE_TIMEOUT;
+    let deadline = Instant::now() + bootstrap::RESOLVE_TIMEOUT;
     move |url, error| {
         let is_repeated = Instant::now() < deadline;
         log::warning!(
             if is_repeated { "failed to resolve URL Host" } else { "failed to resolve URL Host; returning" },
             "url" = url.to_string(),
             "host" = &url.host,
-            "retry-interval" = initial::RESOLVE_PAUSE,
+            "retry-interval" = bootstrap::RESOLVE_PAUSE,
             "error" = error.to_string()
         );
         if is_repeated {
-            std::thread::sleep(initial::RESOLVE_PAUSE);
+            std::thread::sleep(bootstrap::RESOLVE_PAUSE);
         }
         is_repeated
     }

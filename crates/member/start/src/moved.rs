@@ -20,7 +20,7 @@ pub fn check(config: &Config, id: u64, stored: &Members, dialer: &Dialer) -> Res
     let listed = super::initial_members(config).unwrap_or_default();
     let is_listed = listed
         .iter()
-        .any(|member| member.name == config.name && initial::same_urls(&member.peer_urls, &advertised));
+        .any(|member| member.name == config.name && bootstrap::same_urls(&member.peer_urls, &advertised));
     if config.update_peer_urls && is_listed {
         dialer.restrict_to(listed.into_iter().flat_map(|member| member.peer_urls));
         return Ok(());
@@ -39,5 +39,6 @@ pub(crate) fn is_at(config: &Config, urls: &[String]) -> bool {
     let advertised = Vec::from_iter(config.advertise_peer_urls.iter().map(ToString::to_string));
     !config.has_own_peer_urls()
         || advertised.iter().any(|url| urls.contains(url))
-        || initial::same_addresses(&advertised, urls, system::net::lookup_blocking, &|_, _| false) == Ok(true)
+        || bootstrap::same_addresses(&advertised, urls, nonblocking::net::lookup_blocking, &|_, _| false)
+            == Ok(true)
 }

@@ -175,7 +175,7 @@ impl Wait<'_> {
             };
             situation.others = initial.iter().filter(|member| member.id != own_id).map(listed).collect();
             situation.new_cluster = Some(NewCluster {
-                id: initial::cluster_id(&initial),
+                id: bootstrap::cluster_id(&initial),
                 own: own_member(&initial, &config)?.clone(),
             });
             situation.blocker = Some(blockers::unchecked());
@@ -273,7 +273,7 @@ impl Rounds<'_> {
             Action::AcceptMove => return Ok(Some(Outcome::MoveAccepted)),
             Action::Bootstrap => {
                 let (initial, member) = new_cluster(config)?;
-                let ids = Ids { member, cluster: initial::cluster_id(&initial) };
+                let ids = Ids { member, cluster: bootstrap::cluster_id(&initial) };
                 return Ok(Some(Outcome::FirstStart(FirstStart::Create(ids, initial), Vec::new())));
             }
             Action::Join { cluster, id, members } => {

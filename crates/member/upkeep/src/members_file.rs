@@ -24,7 +24,7 @@ async fn read_file(path: String) -> io::Result<Vec<u8>> {
             _ => Ok(bytes),
         }
     };
-    system::blocking::run(read).await.unwrap_or_else(|| Err(io::Error::other("no thread is available")))
+    nonblocking::blocking::run(read).await.unwrap_or_else(|| Err(io::Error::other("no thread is available")))
 }
 
 /// Reads `--members-file`.
@@ -118,7 +118,7 @@ pub async fn run_etcdutl(
     let beside = std::env::current_exe().ok().map(|own| own.with_file_name("etcdutl"));
     let program = beside.filter(|path| path.exists()).unwrap_or("etcdutl".into());
     let run = move || Command::new(program).args(args).env("TMPDIR", temp_dir).stdin(Stdio::null()).output();
-    let output = system::blocking::run(run).await.ok_or("no thread is available")?;
+    let output = nonblocking::blocking::run(run).await.ok_or("no thread is available")?;
     let output = output.map_err(|error| format!("cannot run etcdutl: {error}; install it beside etcd"))?;
 
     let [stdout, stderr] =

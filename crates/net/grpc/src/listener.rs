@@ -101,7 +101,7 @@ impl Listener {
                 let (socket, remote) = listener.accept().await?;
                 // If the client has already disconnected, the first read reports it.
                 let _ = socket.set_nodelay(true);
-                Ok(AcceptedSocket::Tcp(socket.into_std()?, system::net::canonical(remote)))
+                Ok(AcceptedSocket::Tcp(socket.into_std()?, nonblocking::net::canonical(remote)))
             }
             Listener::Unix(listener, _) => Ok(AcceptedSocket::Unix(listener.accept().await?.0.into_std()?)),
         }
@@ -114,8 +114,8 @@ fn bind_tcp(url: &Url, reuse_port: bool) -> Result<Listener, String> {
         "" => 0,
         port => port.parse().map_err(|_| format!("listen tcp: address {port}: invalid port"))?,
     };
-    let addresses =
-        system::net::lookup_blocking(&format!("[{host}]:{port}")).map_err(|e| format!("listen tcp: {e}"))?;
+    let addresses = nonblocking::net::lookup_blocking(&format!("[{host}]:{port}"))
+        .map_err(|e| format!("listen tcp: {e}"))?;
     // If a name has several addresses, use only one, preferably IPv4. The others are not used as a fallback if the port
     // is in use.
     let ipv4 = addresses.iter().find(|address| address.is_ipv4());
@@ -320,7 +320,7 @@ impl Socket {
     pub fn local_address(&self) -> Arc<str> {
         let address = match self {
             Socket::Tcp(socket) => {
-                socket.local_addr().ok().map(|address| system::net::canonical(address).to_string())
+                socket.local_addr().ok().map(|address| nonblocking::net::canonical(address).to_string())
             }
             Socket::Unix(socket) => socket
                 .local_addr()

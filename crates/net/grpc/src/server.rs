@@ -123,7 +123,7 @@ impl Server {
                 drop(runtime);
                 // Blocking tasks may never complete, for example when they read certificates from an unresponsive
                 // network mount.
-                system::blocking::drain(BLOCKING_TASKS_TIMEOUT);
+                nonblocking::blocking::drain(BLOCKING_TASKS_TIMEOUT);
             };
             threads.push(std::thread::Builder::new().name(format!("{name}-{at}")).spawn(run)?);
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

@@ -13,7 +13,7 @@ use std::time::Duration;
 use backup::{Error, Keys, Listed, Objects};
 use bytes::Bytes;
 use futures_util::future::join_all;
-use system::blocking::Pool;
+use nonblocking::blocking::Pool;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Semaphore, watch};
 

@@ -29,7 +29,7 @@ pub fn listen_url(address: &str) -> Result<Url, String> {
 /// Endpoints that cannot be resolved at the moment pass.
 pub async fn check_no_loop(endpoint: &str, listen_address: &str) -> Result<(), String> {
     let Ok(listener) = listen_address.parse() else { return Ok(()) };
-    let mut addresses = system::net::lookup(without_scheme(endpoint)).await.into_iter().flatten();
+    let mut addresses = nonblocking::net::lookup(without_scheme(endpoint)).await.into_iter().flatten();
     match addresses.find(|address| reaches(*address, listener)) {
         Some(address) => Err(format!(
             "SRV or endpoint ({endpoint}->{address}) should not resolve to the listen addr ({listener})"

@@ -43,7 +43,7 @@ pub async fn targets(flags: &Flags) -> Result<Vec<Target>, String> {
 }
 
 async fn lookup(domain: &str, name: &str) -> Result<Vec<Target>, String> {
-    let resolver = system::net::Resolver::of_system();
+    let resolver = nonblocking::net::Resolver::of_system();
     let (mut targets, mut errors) = (Vec::new(), Vec::new());
     for (scheme, service) in [("https", "etcd-client-ssl"), ("http", "etcd-client")] {
         match resolver.srv(&format!("_{}._tcp.{domain}", srv::service_name(service, name))).await {

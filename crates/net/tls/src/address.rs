@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use system::net::{Hosts, Resolver};
+use nonblocking::net::{Hosts, Resolver};
 
 use crate::certificate::Names;
 

@@ -94,7 +94,7 @@ pub(crate) fn read(path: &str) -> Result<Vec<u8>, Error> {
     })
 }
 
-pub(crate) type Reloadable<T> = system::Reloadable<T, Error>;
+pub(crate) type Reloadable<T> = nonblocking::Reloadable<T, Error>;
 
 /// Creates a value that `load` reads from `paths`. Ignores empty paths and PKCS #11 URIs.
 pub(crate) fn reloadable<'a, T: Clone + Send + 'static>(

@@ -64,7 +64,7 @@ pub(crate) fn private_key(uri: &str, leaf: &CertificateDer<'_>) -> Result<Arc<dy
 static MODULES: Mutex<Vec<(String, Pkcs11)>> = Mutex::new(Vec::new());
 
 fn load(path: &str) -> Result<Pkcs11, Error> {
-    if !system::linkage::is_dynamic() {
+    if !nonblocking::linkage::is_dynamic() {
         return Err(Error::new(format!(
             "a static program cannot load the PKCS #11 module {path}; install the .deb or the rpm"
         )));

@@ -2,7 +2,7 @@
 use std::time::Duration;
 
 use golang::quote;
-use member::config::check;
+use supervisor::config::check;
 
 use super::flags::Draft;
 use super::source::Parsed;

@@ -1,7 +1,7 @@
 //! Types of the flag list (`flags_list.rs`): name, group, type, key in the file, status and description of each flag.
 //!
 //! The help page, environment variables, file keys and `docs/flags.md` are generated from the list. To add a flag, add
-//! a field to `Settings` in the crate `member` and a row in the list. To update `docs/flags.md`, run
+//! a field to `Config` in the crate `settings` and a row in the list. To update `docs/flags.md`, run
 //! `BALSA_WRITE_DOCS=1 cargo test -p balsa-server flags_md`.
 use std::time::Duration;
 

@@ -35,11 +35,11 @@ use std::process::ExitCode;
 use golang::quote;
 
 use help::version;
-use member::config::{
+use supervisor::config::{
     AuditMode, BALSA_VERSION, ClusterState, ETCD_VERSION, EmulatedVersion, GIT_SHA, GO_VERSION, Metrics,
     auth_token, features, go_arch,
 };
-pub use member::config::{Config, Discovery};
+pub use supervisor::config::{Config, Discovery};
 
 use crate::hints;
 use crate::log::{self, Line};

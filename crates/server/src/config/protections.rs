@@ -5,7 +5,7 @@
 
 use std::path::{Path, absolute};
 
-use member::config::{Config, Side};
+use supervisor::config::{Config, Side};
 
 use super::flags::Draft;
 use crate::log::{self, Line};

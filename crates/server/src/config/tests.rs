@@ -5,7 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use super::flags::{self, Status};
 use super::flags_list;
-use member::config::{Audit, AutoCompaction};
+use supervisor::config::{Audit, AutoCompaction};
 
 use super::flags_page::flags_markdown;
 use super::*;
@@ -609,8 +609,8 @@ fn flags_md_is_fresh() {
 fn first_start(args: &[&str]) -> (String, String) {
     match load_with(args, &[]) {
         Ok(config) => {
-            let tokens = member::Tokens::new(&config).map(|_| ()).map_err(|error| error.to_string());
-            let members = member::new_cluster(&config).map(|_| ()).map_err(|error| error.to_string());
+            let tokens = supervisor::Tokens::new(&config).map(|_| ()).map_err(|error| error.to_string());
+            let members = supervisor::new_cluster(&config).map(|_| ()).map_err(|error| error.to_string());
             match tokens.and(members) {
                 Ok(()) => ("runs".into(), String::new()),
                 Err(error) => ("1".into(), format!("discovery failed: {error}")),

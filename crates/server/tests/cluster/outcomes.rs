@@ -8,7 +8,7 @@ use crate::harness::balsa;
 use crate::harness::cluster::Cluster;
 use crate::harness::server::eventually;
 
-const TABLE: &str = include_str!("../../../member/member/tests/outcomes.txt");
+const TABLE: &str = include_str!("../../../member/supervisor/tests/outcomes.txt");
 const FLAGS: [&str; 6] = ["", "R", "B", "RB", "M", "RM"];
 
 /// Returns the words of a cell.

@@ -499,7 +499,7 @@ fn compare(binary: &Path, members: usize, token: &str, is_old: bool, transport: 
 #[test]
 fn every_method_is_in_the_table() {
     let cases = cases("");
-    for path in member::RPC_PATHS {
+    for path in supervisor::RPC_PATHS {
         assert!(cases.iter().any(|case| case.path == *path), "{path} has no case");
     }
     let names: Vec<&String> = cases.iter().map(|case| &case.name).collect();

@@ -56,8 +56,8 @@ impl Drop for NameServer {
 
 /// Returns a resolver that uses this server.
 #[allow(dead_code, reason = "only the tests of etcdctl use this")]
-pub fn resolver(server: &NameServer) -> system::net::Resolver {
-    system::net::Resolver::with_server(server.address)
+pub fn resolver(server: &NameServer) -> nonblocking::net::Resolver {
+    nonblocking::net::Resolver::with_server(server.address)
 }
 
 fn respond(zone: &[Record], query: &Message) -> Message {

@@ -53,7 +53,7 @@ impl Caller {
     }
 
     async fn send(&self, method: &str, request: impl prost::Message) -> ResponseStream {
-        let path = member::RPC_PATHS.iter().find(|path| path.ends_with(&format!(".{method}")));
+        let path = supervisor::RPC_PATHS.iter().find(|path| path.ends_with(&format!(".{method}")));
         self.connection.call(path.expect("a method"), self.token.as_deref(), &request).await
     }
 
@@ -285,7 +285,7 @@ async fn rule_for_a_prefix_records_exactly_the_methods_that_access_its_keys(tran
     expected.sort_unstable();
     let mut tested: Vec<_> =
         expected.iter().copied().chain(METHODS_WITHOUT_KEYS.split_whitespace()).collect();
-    let mut all: Vec<_> = member::RPC_PATHS.iter().filter_map(|path| path.rsplit('.').next()).collect();
+    let mut all: Vec<_> = supervisor::RPC_PATHS.iter().filter_map(|path| path.rsplit('.').next()).collect();
     tested.sort_unstable();
     all.sort_unstable();
     assert_eq!(tested, all);

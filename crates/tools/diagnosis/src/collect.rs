@@ -4,13 +4,13 @@ use std::time::{Duration, Instant, SystemTime};
 
 use client::{Client, Error, ErrorKind};
 use futures_util::future::join_all;
-use load::health;
 use proto::etcdserverpb::MemberListRequest;
 use proto::etcdserverpb::{
     DeleteRangeRequest, HashKvRequest, HashKvResponse, Member, PutRequest, StatusRequest, StatusResponse,
 };
 use serde::Deserialize;
 use serde_json::Value;
+use usage::health;
 
 use crate::balancer;
 use crate::error::QueryError;
@@ -157,7 +157,7 @@ pub struct MemberResponses {
     /// The detailed health page of a member of Balsa, otherwise null.
     pub details: Value,
     /// `None` for Go etcd, and for users without the role root.
-    pub load: Option<load::Report>,
+    pub load: Option<usage::Report>,
     /// File names and contents.
     pub pages: Vec<(&'static str, String)>,
     /// How far the clock of the member is ahead of the local one, in seconds.

@@ -184,11 +184,11 @@ pub fn edit(
 
     let cluster_id = match &options.identity {
         Some(identity) => identity.cluster_id,
-        None if options.has_go_cluster_id => initial::cluster_id(members),
+        None if options.has_go_cluster_id => bootstrap::cluster_id(members),
         None => {
             let keys = hash_keys(&mut backend).map_err(|error| Error::content(&options.snapshot, error))?;
             let contents = [revision.cast_unsigned(), options.revision_bump, keys.into()];
-            initial::restored_cluster_id(members, contents.map(u64::to_be_bytes).as_flattened())
+            bootstrap::restored_cluster_id(members, contents.map(u64::to_be_bytes).as_flattened())
         }
     };
     store::Store::inspect(backend).map_err(|error| Error::content(&options.snapshot, error))?;

@@ -58,7 +58,7 @@ impl Options {
     /// # Errors
     /// Returns [`Error::Members`] if a URL occurs twice, or if no member has the name.
     pub fn local_member(&self) -> Result<Member, Error> {
-        initial::find_member(&self.initial_members()?, &self.name).cloned().map_err(Error::Members)
+        bootstrap::find_member(&self.initial_members()?, &self.name).cloned().map_err(Error::Members)
     }
 
     pub(crate) fn removed(&self) -> impl Iterator<Item = u64> {
@@ -74,6 +74,6 @@ impl Options {
             self.members.iter().map(|(name, urls)| (name.as_str(), urls.clone())).collect();
         // The id of a member is a hash of its sorted URLs.
         named.values_mut().for_each(|urls| urls.sort_by_key(Url::to_string));
-        initial::members(named, &self.token).map_err(Error::Members)
+        bootstrap::members(named, &self.token).map_err(Error::Members)
     }
 }

@@ -146,7 +146,7 @@ fn join(new: &NewCluster, statements: &[Statement<'_>]) -> Option<Action> {
     for (other, running) in clusters() {
         let members = &running.members;
         refusal = Some(
-            match members.iter().find(|member| initial::same_urls(&member.peer_urls, peer_urls)) {
+            match members.iter().find(|member| bootstrap::same_urls(&member.peer_urls, peer_urls)) {
                 None => format!(
                     "the cluster of {other} does not list this member; run there: etcdctl member add {name} --learner --peer-urls={}",
                     peer_urls.join(",")

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use load::QuotaUse;
 use parking_lot::Mutex;
 use prost::Message as _;
 use proto::etcdserverpb::PutRequest;
 use proto::mvccpb::KeyValue;
+use usage::QuotaUse;
 
 use super::kubernetes;
 use super::ledger::{Account, size};

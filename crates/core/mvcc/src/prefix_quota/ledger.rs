@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use load::QuotaUse;
 use parking_lot::Mutex;
+use usage::QuotaUse;
 
 use super::Rules;
 use crate::index::{Index, KeyRange};
@@ -117,7 +117,7 @@ impl Ledger {
     pub(super) fn describe(&self, prefix: &[u8], account: &Account) -> QuotaUse {
         let Account { rule, used_bytes, live_bytes, limit_bytes, .. } = *account;
         let pattern = self.rules.all()[rule].pattern.clone();
-        QuotaUse { prefix: load::prefix_text(prefix), pattern, used_bytes, live_bytes, limit_bytes }
+        QuotaUse { prefix: usage::prefix_text(prefix), pattern, used_bytes, live_bytes, limit_bytes }
     }
 
     fn empty(&self, rule: usize, since: i64) -> Account {

@@ -73,12 +73,12 @@ impl HistoryKeeper {
         self.low_bytes = self.low_bytes.min(state.in_use_bytes);
         self.has_alarm = state.has_alarm;
         let reserve_bytes = if state.has_alarm { self.request_bytes } else { 0 };
-        if state.in_use_bytes + reserve_bytes < self.quota_bytes / 100 * load::NEAR_QUOTA_PERCENT {
+        if state.in_use_bytes + reserve_bytes < self.quota_bytes / 100 * usage::NEAR_QUOTA_PERCENT {
             self.compactions = 0;
             return None;
         }
         // The alarm ends only below 90 %, so it must not wait for a higher mark.
-        if !state.has_alarm && state.in_use_bytes < self.quota_bytes / 100 * load::EARLY_COMPACTION_PERCENT {
+        if !state.has_alarm && state.in_use_bytes < self.quota_bytes / 100 * usage::EARLY_COMPACTION_PERCENT {
             return None;
         }
         if state.is_compacting {
@@ -112,14 +112,14 @@ impl HistoryKeeper {
     }
 
     /// Takes a measurement that ran from `start_ms` to `now_ms`, and returns whether to compact.
-    pub fn decide(&mut self, start_ms: u64, now_ms: u64, usage: &load::SpaceUse) -> bool {
+    pub fn decide(&mut self, start_ms: u64, now_ms: u64, usage: &usage::SpaceUse) -> bool {
         self.measures_from_ms = now_ms + PAUSE_MS_MIN.max(PAUSE_FACTOR * (now_ms - start_ms));
         // The first compactions may leave too much for the alarm to end, and yet less history than live data.
         usage.history_bytes >= usage.live_bytes || self.has_alarm && usage.live_bytes <= self.quota_bytes / 2
     }
 
     /// Records that the compaction after a measurement of `usage` was accepted.
-    pub fn compacted(&mut self, usage: &load::SpaceUse) {
+    pub fn compacted(&mut self, usage: &usage::SpaceUse) {
         self.compactions += 1;
         self.low_bytes = usage.live_bytes + usage.history_bytes;
     }
@@ -194,7 +194,7 @@ mod tests {
             };
             let Some(revision) = self.keeper.observe(self.now_ms, state, self.is_leader) else { return };
             let (live_bytes, history_bytes) = (self.live_bytes, state.in_use_bytes - self.live_bytes);
-            let usage = load::SpaceUse { live_bytes, history_bytes, ..Default::default() };
+            let usage = usage::SpaceUse { live_bytes, history_bytes, ..Default::default() };
             if self.keeper.decide(self.now_ms, self.now_ms, &usage) {
                 assert!(self.writes[revision as usize].1 + MINIMUM_MS <= self.now_ms, "{revision} is young");
                 self.keeper.compacted(&usage);
@@ -270,7 +270,7 @@ mod tests {
         assert_eq!(keeper.observe(0, HistoryState { is_compacting: true, ..full }, true), None);
         assert_eq!([999, 1000].map(|now_ms| keeper.observe(now_ms, full, true)), [None, Some(5)]);
 
-        keeper.decide(1000, 1100, &load::SpaceUse::default());
+        keeper.decide(1000, 1100, &usage::SpaceUse::default());
         assert_eq!([6099, 6100].map(|now_ms| keeper.observe(now_ms, full, true)), [None, Some(5)]);
     }
 }

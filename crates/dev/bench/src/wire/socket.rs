@@ -102,7 +102,7 @@ impl Write for Socket {
 
 /// Opens a TCP connection to the first address that accepts one.
 fn dial(target: &Target) -> Result<TcpStream> {
-    let addresses = system::net::lookup_blocking(&target.address)?;
+    let addresses = nonblocking::net::lookup_blocking(&target.address)?;
     let Some(timeout) = target.dial_timeout else { return TcpStream::connect(&addresses[..]) };
     let mut failure = ErrorKind::AddrNotAvailable.into();
     for address in addresses {

@@ -103,7 +103,7 @@ async fn finish_after_compaction(revert: &Revert, moment: &Moment) -> Result<Str
         return Ok(revert.command(words));
     }
     let endpoint = revert::shell_word(revert.client.endpoints()[0].as_bytes());
-    let compaction = load::safe_compaction(&file, latest, &endpoint, &revert.connection);
+    let compaction = usage::safe_compaction(&file, latest, &endpoint, &revert.connection);
     Ok(format!("{compaction} && {}", revert.command(words)))
 }
 

@@ -34,7 +34,7 @@ fn is_listening(member: &Member) -> Result<bool, String> {
         let connects = |address| TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).is_ok();
         let is_listening = match url.is_socket_file() {
             true => UnixStream::connect(&url.host).is_ok(),
-            false => system::net::lookup_blocking(&url.host)
+            false => nonblocking::net::lookup_blocking(&url.host)
                 .map_err(|error| error.to_string())?
                 .into_iter()
                 .any(connects),

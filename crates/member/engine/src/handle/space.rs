@@ -83,7 +83,7 @@ impl Engine {
     }
 
     /// Visits all keys on a background thread. Returns `None` if the member stops.
-    pub async fn space_use(&self) -> Option<load::SpaceUse> {
+    pub async fn space_use(&self) -> Option<usage::SpaceUse> {
         let store = self.store.clone();
         self.background().run(move || store.kv().usage(store.size_bytes(), store.size_in_use_bytes())).await
     }

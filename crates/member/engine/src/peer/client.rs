@@ -297,7 +297,7 @@ async fn dial(
     local: Option<IpAddr>,
     send_timeout: Option<Duration>,
 ) -> std::io::Result<TcpStream> {
-    let socket = system::net::connect(host, local).await?;
+    let socket = nonblocking::net::connect(host, local).await?;
     if let Some(timeout) = send_timeout {
         grpc::listener::set_user_timeout(&socket, timeout)?;
     }

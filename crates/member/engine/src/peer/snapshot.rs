@@ -102,7 +102,7 @@ impl Peers {
         let Files { disk, wal_dir, .. } = &self.0.deps.files;
         let (disk, wal_dir) = (disk.clone(), wal_dir.clone());
         let survey = move || replica::SnapshotFiles::survey_log(&*disk, &wal_dir, committed);
-        self.input(Input::OlderEntries(system::blocking::run(survey).await.unwrap_or_default()));
+        self.input(Input::OlderEntries(nonblocking::blocking::run(survey).await.unwrap_or_default()));
     }
 
     async fn send_to(&self, peer: &Arc<Peer>, message: Message, source: SnapshotSource) -> bool {
@@ -395,7 +395,7 @@ async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
 ) -> Result<T, ReceiveError> {
     let done =
-        system::blocking::run(work).await.unwrap_or_else(|| Err(std::io::ErrorKind::Interrupted.into()));
+        nonblocking::blocking::run(work).await.unwrap_or_else(|| Err(std::io::ErrorKind::Interrupted.into()));
     done.map_err(|error| ReceiveError::Save(error.to_string()))
 }
 

@@ -36,7 +36,7 @@ pub fn resolve(config: &mut Config) {
         config.event_loops = u32::try_from(cpus().min(EVENT_LOOPS_MAX)).unwrap_or(1);
     }
     if config.memory_limit_bytes == 0 {
-        config.memory_limit_bytes = system::cgroup::memory_limit_bytes(Path::new("/")).unwrap_or(-1);
+        config.memory_limit_bytes = nonblocking::cgroup::memory_limit_bytes(Path::new("/")).unwrap_or(-1);
     }
     log::info!(
         "sized for resource limits",

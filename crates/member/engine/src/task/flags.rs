@@ -17,7 +17,7 @@ const LOST_QUORUM_TIMEOUTS: u32 = 3;
 pub fn has_other_peer_urls(engine: &Engine) -> bool {
     let (members, advertised) = (engine.store().members(), &engine.peers().identity().urls);
     engine.config().has_own_peer_urls()
-        && members.list.get(&engine.id()).is_some_and(|own| !initial::same_urls(&own.peer_urls, advertised))
+        && members.list.get(&engine.id()).is_some_and(|own| !bootstrap::same_urls(&own.peer_urls, advertised))
 }
 
 /// Runs while a flag needs it.
@@ -58,7 +58,7 @@ async fn store_urls(engine: &Engine) {
     for &store::Member { id, peer_urls: ref stored, .. } in members.list.values() {
         let urls =
             if id == engine.id() { Some(peers.identity().urls.clone()) } else { peers.confirmed_urls(id) };
-        let Some(mut peer_urls) = urls.filter(|urls| !initial::same_urls(urls, stored)) else { continue };
+        let Some(mut peer_urls) = urls.filter(|urls| !bootstrap::same_urls(urls, stored)) else { continue };
         // If members have exchanged their addresses, one must first make way.
         if members
             .list

@@ -12,10 +12,10 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Weak};
 
 use futures_util::future::BoxFuture;
-use load::{Demand, Flow, Limits};
+use nonblocking::blocking::Pool;
 use parking_lot::Mutex;
-use system::blocking::Pool;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use usage::{Demand, Flow, Limits};
 
 use grpc::listener::Remote;
 

@@ -71,7 +71,7 @@ impl Service<Uri> for Dialer {
 async fn dial(uri: Uri, connector: Option<Arc<Connector>>) -> io::Result<TokioIo<Box<dyn Socket>>> {
     let host = uri.host().unwrap_or_default();
     let address = format!("{host}:{}", uri.port_u16().unwrap_or(80));
-    let socket = system::net::connect(&address, None).await?;
+    let socket = nonblocking::net::connect(&address, None).await?;
     let socket: Box<dyn Socket> = match connector {
         Some(connector) => {
             let name = host.trim_start_matches('[').trim_end_matches(']');

@@ -11,9 +11,9 @@ use grpc::MessageCounter;
 use grpc::listener::{Client, Remote};
 use grpc::memory::Account;
 use grpc::refusals::Limit;
-use load::{Counts, Flow, Name, PREFIX_BYTES_MAX};
 use mvcc::watch::EventList;
 use parking_lot::Mutex;
+use usage::{Counts, Flow, Name, PREFIX_BYTES_MAX};
 
 use super::{EventLoop, Traffic};
 
@@ -77,7 +77,7 @@ impl Caller {
         tables.clients.add(self.id(), counts, || self.name());
         tables.methods.add(self.method.0, counts, || name_of(self.method.1.as_bytes()));
         let Some(key) = key else { return };
-        let prefix = load::prefix_of(key);
+        let prefix = usage::prefix_of(key);
         tables.prefixes.add(self.event_loop.hash(prefix), counts, || name_of(prefix));
         tables.keyed_calls += 1;
         if tables.keyed_calls <= EXACT_CALLS || tables.keyed_calls.is_multiple_of(CALLS_PER_SAMPLE) {
@@ -92,7 +92,7 @@ impl Caller {
             (1..CALLS_PER_SAMPLE).for_each(|_| counts.add(sample));
         }
         tables.keys.add(self.event_loop.hash(key), &counts, || name_of(key));
-        if let Some(namespace) = load::namespace_of_key(key) {
+        if let Some(namespace) = usage::namespace_of_key(key) {
             tables.namespaces.add(self.event_loop.hash(namespace), &counts, || name_of(namespace));
         }
     }
@@ -100,7 +100,7 @@ impl Caller {
 
 #[cold]
 fn name_of(text: &[u8]) -> Name {
-    Name { name: load::prefix_text(text), ..Name::default() }
+    Name { name: usage::prefix_text(text), ..Name::default() }
 }
 
 fn request(took_us: u64) -> Counts {
@@ -226,9 +226,9 @@ impl Meter {
         let key = self.prefix.lock();
         Flow {
             client: self.caller.id(),
-            prefix: event_loop.hash(key.get().map(load::prefix_of)),
+            prefix: event_loop.hash(key.get().map(usage::prefix_of)),
             // An API server sends the requests of all namespaces over one connection.
-            connection: event_loop.hash((remote, key.get().and_then(load::namespace_of_key))),
+            connection: event_loop.hash((remote, key.get().and_then(usage::namespace_of_key))),
         }
     }
 

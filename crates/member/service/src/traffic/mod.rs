@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 
 use engine::resources::Budgets;
 use foldhash::fast::FixedState;
-use load::{PERIODS, Report, Table};
 use parking_lot::Mutex;
 use settings::Config;
+use usage::{PERIODS, Report, Table};
 
 pub use meter::{Caller, Meter};
 use responses::Responses;
@@ -93,7 +93,7 @@ impl Traffic {
         let rows = |table: fn(&Tables) -> &Table| {
             let mut rows = Vec::new();
             self.loops.iter().for_each(|event_loop| rows.extend(table(&event_loop.tables.lock()).rows()));
-            load::merge(rows).into_iter().take(ROWS_MAX).collect()
+            usage::merge(rows).into_iter().take(ROWS_MAX).collect()
         };
         Report {
             seconds: starts[PERIODS - 1].elapsed().as_secs_f64(),

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use engine::gate::Gate;
 use futures_util::future::BoxFuture;
-use load::{Demand, Limits};
+use usage::{Demand, Limits};
 
 use super::Meter;
 

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use engine::Engine;
 use engine::gate::Gate;
 use engine::status::{self, Status};
-use load::{Demand, Limits, Window};
 use parking_lot::Mutex;
+use usage::{Demand, Limits, Window};
 
 use super::Meter;
 

@@ -82,7 +82,7 @@ impl Feature for Faults {
     }
 
     fn health(&self) -> Option<String> {
-        let describe = |fault: &Fault| load::health::Fault {
+        let describe = |fault: &Fault| usage::health::Fault {
             cause: fault.cause.name().into(),
             peer_id: fault.peer.map(|id| id.to_string()),
             is_sick: fault.is_sick,

@@ -25,13 +25,13 @@ use engine::feature::{Feature, Route, health_field};
 use engine::metrics::Row;
 use engine::thread::background::WorkLimit;
 use futures_util::future::BoxFuture;
-use load::health::{Data, DataState, GoComparisons};
 use parking_lot::Mutex;
 use raft::Index;
 use replica::{PinRequest, Pinned};
 use store::Digest;
 use tokio::sync::{Notify, Semaphore, oneshot, watch};
 use tokio::time::Instant;
+use usage::health::{Data, DataState, GoComparisons};
 
 use crate::sender::serve_member;
 use survey::{APPLY_WAIT, ENTRY_WAIT, PinResponse, Status, digest_timeout};

@@ -66,7 +66,7 @@ impl Feature for Members {
 
     fn health(&self) -> Option<String> {
         let waits_for = self.wait.lock().as_ref().map(|(wait, _)| wait.anonymous());
-        Some(health_field("membership", load::health::Membership { waits_for }))
+        Some(health_field("membership", usage::health::Membership { waits_for }))
     }
 }
 
@@ -221,7 +221,7 @@ impl Members {
                 waiting = logged.or(Some((wait, Instant::now())));
             }
             Step::Add(Listed { name, peer_urls }) => {
-                let id = initial::member_id(&peer_urls, "", Some(engine::unix_seconds()));
+                let id = bootstrap::member_id(&peer_urls, "", Some(engine::unix_seconds()));
                 log::info!("adding a listed member as a learner", "name" = name, "member-id" = hex(id));
                 engine
                     .propose_member(store::Member { id, peer_urls, is_learner: true, ..Default::default() })

@@ -51,7 +51,7 @@ impl History {
     }
 
     /// Returns whether the compaction was accepted.
-    async fn compact(&self, engine: &Arc<Engine>, revision: i64, usage: &load::SpaceUse) -> bool {
+    async fn compact(&self, engine: &Arc<Engine>, revision: i64, usage: &usage::SpaceUse) -> bool {
         let first = engine.store().compact_revision().max(1);
         if let Err(status) = engine::task::compact::compact(engine, &|_| (), revision).await {
             log::warning!(
@@ -81,8 +81,8 @@ impl History {
         true
     }
 
-    pub fn health(&self, engine: &Engine) -> load::health::History {
-        load::health::History {
+    pub fn health(&self, engine: &Engine) -> usage::health::History {
+        usage::health::History {
             minimum_s: minimum(engine).map(|minimum| minimum.as_secs_f64()),
             compacted_early_s_ago: self.compacted_at.lock().map(|at| at.elapsed().as_secs()),
         }

@@ -206,7 +206,7 @@ async fn report(engine: &Engine) {
     loop {
         tokio::time::sleep(INTERVAL).await;
         let Some(quota) = engine.store().quota_bytes() else { return std::future::pending().await };
-        if engine.store().size_bytes() < quota / 100 * load::NEAR_QUOTA_PERCENT {
+        if engine.store().size_bytes() < quota / 100 * usage::NEAR_QUOTA_PERCENT {
             reported = None;
         } else if reported.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL) {
             reported = Some(Instant::now());
@@ -218,12 +218,12 @@ async fn report(engine: &Engine) {
     }
 }
 
-fn log_usage(engine: &Engine, quota: u64, usage: &load::SpaceUse) {
+fn log_usage(engine: &Engine, quota: u64, usage: &usage::SpaceUse) {
     let describe =
         |(name, bytes): &(String, u64)| format!("{}: {}", name.escape_debug(), golang::size(*bytes));
     let mut advice = usage.filler().advice(engine.store().quota().setting());
-    if usage.filler() == load::Filler::History && history::minimum(engine).is_none() {
-        advice = format!("{advice}. {}", load::EARLY_COMPACTION_ADVICE);
+    if usage.filler() == usage::Filler::History && history::minimum(engine).is_none() {
+        advice = format!("{advice}. {}", usage::EARLY_COMPACTION_ADVICE);
     }
     log::warning!(
         "database is close to its quota",

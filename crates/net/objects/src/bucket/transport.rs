@@ -168,7 +168,7 @@ impl Transport {
         drop(turn);
 
         let first_hop = proxy.map_or(server, |proxy| &proxy.server);
-        let socket = system::net::connect(&first_hop.to_string(), None).await?;
+        let socket = nonblocking::net::connect(&first_hop.to_string(), None).await?;
         socket.set_nodelay(true)?;
         let stream = self.handshake(Box::new(socket), first_hop).await?;
         let Some(proxy) = proxy.filter(|_| server.has_tls) else { return Ok(stream) };

@@ -105,7 +105,7 @@ async fn verify(targets: Vec<Target>, domain: String, ca_file: &str) -> Result<V
 }
 
 async fn dial(address: &str) -> Result<TcpStream, String> {
-    match timeout(DIAL_TIMEOUT, system::net::connect(address, None)).await {
+    match timeout(DIAL_TIMEOUT, nonblocking::net::connect(address, None)).await {
         Ok(socket) => socket.map_err(|error| format!("dial tcp {address}: {}", golang::io_error(&error))),
         Err(_) => Err(format!("dial tcp {address}: i/o timeout")),
     }

@@ -87,7 +87,7 @@ fn decompressor(proxy: Arc<Proxy>) -> Decompressor {
                 let _held = (charge, turn);
                 grpc::gzip::decompress(&compressed, limit_bytes)
             };
-            system::blocking::run(decompress).await.unwrap_or(Err(status::CANCELED))
+            nonblocking::blocking::run(decompress).await.unwrap_or(Err(status::CANCELED))
         })
     })
 }

@@ -1,8 +1,8 @@
 //! Explains the alarms that are raised.
 use std::collections::BTreeSet;
 
-use load::health::DataState;
 use proto::etcdserverpb::AlarmType;
+use usage::health::DataState;
 
 use super::damage::LAST_REPAIR;
 use super::remedy::{Remedy, offer};

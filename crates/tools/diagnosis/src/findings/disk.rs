@@ -1,5 +1,5 @@
 //! Finds slow disks.
-use load::health::{RecentSyncs, Syncs};
+use usage::health::{RecentSyncs, Syncs};
 
 use super::{
     Finding, Note, OBSERVATIONS_MIN, QUANTILE, Warning, faults, finding, list_matching_members,

@@ -1,5 +1,5 @@
 //! Turns the faults that members of Balsa currently observe into findings with the names of the members.
-use load::health::Fault;
+use usage::health::Fault;
 
 use super::restarts::has_seen_restart;
 use super::{Critical, Finding, Warning, finding, responding};

@@ -67,7 +67,7 @@ fn lowered_quota(report: &Report) -> Option<(u64, u64)> {
 
 /// Returns what the user must raise to get a higher quota.
 pub(super) fn quota_setting(report: &Report) -> &'static str {
-    if lowered_quota(report).is_some() { load::VOLUMES_SETTING } else { "--quota-backend-bytes" }
+    if lowered_quota(report).is_some() { usage::VOLUMES_SETTING } else { "--quota-backend-bytes" }
 }
 
 pub(super) fn small_volumes(report: &Report) -> Vec<Finding> {

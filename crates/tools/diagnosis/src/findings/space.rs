@@ -1,6 +1,6 @@
 //! Says what fills a database, and how to make room without losing anything.
 use golang::{quote, size};
-use load::{Filler, SpaceUse};
+use usage::{Filler, SpaceUse};
 
 use super::free_space::quota_setting;
 use super::remedy::{Remedy, offer};
@@ -74,7 +74,7 @@ pub(super) fn advice_for_database(report: &Report) -> String {
         + " Balsa then releases the space and clears the alarm by itself. If it stays, as with Go etcd, run this command again.";
     let mut rules = responding(report).filter_map(|(_, responses)| responses.health().history);
     if filler.is_none_or(|filler| filler == Filler::History) && rules.any(|rule| rule.minimum_s.is_none()) {
-        advice += &format!(" {}.", load::EARLY_COMPACTION_ADVICE);
+        advice += &format!(" {}.", usage::EARLY_COMPACTION_ADVICE);
     }
     advice
 }
@@ -125,7 +125,7 @@ pub(super) fn advice(report: &Report, filler: Option<Filler>, flag: &str) -> Str
         return text + ".";
     };
     let revision = responses.status.header.unwrap_or_default().revision;
-    let command = load::safe_compaction(
+    let command = usage::safe_compaction(
         &format!("history-{revision}.db"),
         revision,
         &format!("'{}'", member.endpoint),

@@ -370,9 +370,9 @@ fn prefix_near_its_lowest_limit_is_reported_once() {
     let fill = |report: &mut Report, used_bytes: u64| {
         for (member, limit_bytes) in report.members.iter_mut().zip([110_000, 100_000]) {
             let quota =
-                load::QuotaUse { prefix: "/t/a/".to_owned(), used_bytes, limit_bytes, ..Default::default() };
+                usage::QuotaUse { prefix: "/t/a/".to_owned(), used_bytes, limit_bytes, ..Default::default() };
             member.responses.as_mut().unwrap().load =
-                Some(load::Report { quotas: vec![quota], ..Default::default() });
+                Some(usage::Report { quotas: vec![quota], ..Default::default() });
         }
     };
     assert_eq!(findings_after(|report| fill(report, 79_000)), "");

@@ -5,8 +5,8 @@ mod uncounted;
 
 use std::collections::BTreeSet;
 
-use load::{QuotaUse, Report};
 use serde::Serialize;
+use usage::{QuotaUse, Report};
 
 pub use query::Denied;
 pub(crate) use query::report;
@@ -55,7 +55,7 @@ pub enum Source {
 
 impl Top {
     pub(crate) fn sum(reports: &[&Report]) -> Top {
-        let sum = |table: fn(&Report) -> &[load::Row]| {
+        let sum = |table: fn(&Report) -> &[usage::Row]| {
             let timed = reports.iter().filter(|report| report.seconds > 0.0);
             rows::sum(timed.map(|report| (table(report), report.seconds)))
         };

@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use client::Client;
 use futures_util::future::join_all;
-use load::{QuotaUse, Report};
+use usage::{QuotaUse, Report};
 
 use super::{Member, Source, Top, uncounted};
 use crate::members::{Target, reason};

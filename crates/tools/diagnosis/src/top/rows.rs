@@ -1,8 +1,8 @@
 //! Adds up the counts of members, which cover different times, as rates.
 use std::collections::BTreeMap;
 
-use load::{Counts, Name};
 use serde::Serialize;
+use usage::{Counts, Name};
 
 /// The load of a client, a prefix or a method in the whole cluster.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -58,7 +58,7 @@ impl Row {
 }
 
 /// Adds up tables, each with the seconds that it covers. The heaviest row comes first.
-pub(super) fn sum<'a>(tables: impl IntoIterator<Item = (&'a [load::Row], f64)>) -> Vec<Row> {
+pub(super) fn sum<'a>(tables: impl IntoIterator<Item = (&'a [usage::Row], f64)>) -> Vec<Row> {
     let mut sums = BTreeMap::<&Name, Row>::new();
     for (rows, seconds) in tables {
         rows.iter().for_each(|row| sums.entry(&row.name).or_default().add(&row.counts, seconds));

@@ -2,9 +2,9 @@
 use std::time::Duration;
 
 use client::{Client, range};
-use load::{Counts, Name, Report};
 use proto::etcdserverpb::WatchCreateRequest;
 use tokio::time::{Instant, timeout_at};
+use usage::{Counts, Name, Report};
 
 use super::{Row, rows};
 use crate::members::{self, Target, reason};
@@ -29,7 +29,7 @@ pub async fn writes(client: &Client, window: Duration) -> Result<Vec<Row>, Strin
             let received_bytes = (kv.key.len() + kv.value.len()) as u64;
             let counts = Counts { requests: 1, keys: 1, received_bytes, ..Counts::default() };
             weight += counts.weight();
-            changes.push(row(load::prefix_text(load::prefix_of(&kv.key)), counts));
+            changes.push(row(usage::prefix_text(usage::prefix_of(&kv.key)), counts));
         }
     }
     Ok(rows::sum([(&changes[..], start.elapsed().as_secs_f64())]))
@@ -64,6 +64,6 @@ fn with_service(method: &str) -> &str {
     path.and_then(|path| path.rsplit('.').next()).unwrap_or(method)
 }
 
-fn row(name: String, counts: Counts) -> load::Row {
-    load::Row { name: Name { name, ..Name::default() }, counts }
+fn row(name: String, counts: Counts) -> usage::Row {
+    usage::Row { name: Name { name, ..Name::default() }, counts }
 }

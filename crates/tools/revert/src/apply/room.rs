@@ -50,18 +50,18 @@ impl Plan {
         let written =
             |step: &Step| if step.puts() { record_bytes(step) } else { step.key.len() as i64 + RECORD_BYTES };
         let bytes = self.writes().map(written).sum::<i64>() * 12 / 10;
-        let mark = status.db_size_quota / 100 * load::EARLY_COMPACTION_PERCENT as i64;
+        let mark = status.db_size_quota / 100 * usage::EARLY_COMPACTION_PERCENT as i64;
         if bytes == 0 || mark <= 0 || status.db_size_in_use + bytes < mark || !may_compact_early(client).await
         {
             return;
         }
 
         let file = format!("history-{}.db", status.header.map_or(0, |header| header.revision));
-        let command = load::snapshot_command(&file, &shell_word(client.endpoints()[0].as_bytes()), flags);
+        let command = usage::snapshot_command(&file, &shell_word(client.endpoints()[0].as_bytes()), flags);
         let text = format!(
             "these keys may fill {} % of the quota. The leader then compacts early, and a further revert cannot read \
              the history. Save it first: {command}",
-            load::EARLY_COMPACTION_PERCENT
+            usage::EARLY_COMPACTION_PERCENT
         );
         // A preview shows only the first warnings.
         self.warnings.insert(0, text);
@@ -155,7 +155,7 @@ async fn is_balsa(client: &Client) -> bool {
 /// Returns false only if the member says that the rule is off, or is Go etcd.
 async fn may_compact_early(client: &Client) -> bool {
     let page = client.http_get(HEALTH_PATH).await.ok();
-    let health = page.and_then(|page| serde_json::from_str::<load::health::Page>(page.body()).ok());
+    let health = page.and_then(|page| serde_json::from_str::<usage::health::Page>(page.body()).ok());
     health.is_none_or(|health| health.history.is_some_and(|history| history.minimum_s.is_some()))
 }
 

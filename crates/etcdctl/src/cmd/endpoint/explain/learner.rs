@@ -4,10 +4,10 @@ use std::time::{Duration, Instant};
 use client::{Client, ErrorKind};
 use diagnosis::collect::data_health;
 use diagnosis::members::reason;
-use load::health::{Data, DataState};
 use proto::etcdserverpb::{HashKvRequest, MemberListRequest, StatusRequest};
 use proto::refusal::NOT_FOR_LEARNER;
 use serde_json::{Value, json};
+use usage::health::{Data, DataState};
 
 use super::read::Problem;
 

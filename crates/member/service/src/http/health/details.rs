@@ -10,9 +10,9 @@ use engine::feature::health_field;
 use engine::stats::sync_timer::SyncTimer;
 use engine::task::certificates;
 use golang::hex;
-use load::health::{Alarm, Certificate, Database, Flags, Peer, Raft, RecentSyncs, SyncLatency, Syncs};
 use proto::etcdserverpb::AlarmType;
 use raft::{MemberId, Role};
+use usage::health::{Alarm, Certificate, Database, Flags, Peer, Raft, RecentSyncs, SyncLatency, Syncs};
 
 use crate::member::Member;
 

@@ -22,7 +22,7 @@ pub struct Request {
 struct Response {
     #[prost(message, tag = "1")]
     header: Option<pb::ResponseHeader>,
-    /// A [`load::Report`] as JSON.
+    /// A [`usage::Report`] as JSON.
     #[prost(bytes = "bytes", tag = "1000")]
     load: Bytes,
 }

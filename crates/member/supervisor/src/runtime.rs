@@ -47,7 +47,7 @@ impl Runtime<'_> {
     pub fn close(&mut self) {
         if let Some(runtime) = self.current.take() {
             drop(runtime);
-            system::blocking::drain(BLOCKING_TASKS_TIMEOUT);
+            nonblocking::blocking::drain(BLOCKING_TASKS_TIMEOUT);
         }
     }
 }

@@ -256,7 +256,7 @@ pub(crate) fn flags_of(config: &Config) -> Flags {
 }
 
 pub(crate) fn event_of_start(error: &Error) -> Event {
-    let lacks_threads = system::blocking::is_lack_of_threads(&error.to_string());
+    let lacks_threads = nonblocking::blocking::is_lack_of_threads(&error.to_string());
     Event::StartFailed { finding: error.finding(), lacks_threads }
 }
 
