@@ -232,7 +232,8 @@ test("one visitor's failures and sessions do not lock out others", async (t) => 
 
 test("guesses through a proxy lock nobody out, whatever address it names", async (t) => {
   const { url } = await serve(t, [...SHARED, "--behind-tls-proxy"]);
-  const attempt = (password) => ask(url, "login", { name: "ann", password }, { "x-forwarded-for": "203.0.113.7" });
+  const attempt = (password) =>
+    ask(url, "login", { name: "ann", password }, { "x-forwarded-for": "203.0.113.7" });
   for (let n = 0; n < 6; n++) assert.match(await attempt("guess"), /^401/);
   assert.match(await attempt("pw"), /^200/);
 });
