@@ -18,7 +18,7 @@
 //! | anything else has ended a start or a run | | exits |
 //!
 //! So a damaged log is never repaired. It ends a member without a members file, whatever its other flags are.
-//! The rows in [`wait`] say how a wait ends, for example with a replacement. `member/tests/outcomes.txt` has all results.
+//! The rows in [`wait`] say how a wait ends, for example with a replacement. `supervisor/tests/outcomes.txt` has all results.
 
 mod repair;
 pub mod wait;

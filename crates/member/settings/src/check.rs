@@ -104,7 +104,7 @@ fn check_bootstrap(c: &Config, problems: &mut Vec<Problem>) {
     } else if c.discovery.endpoints.iter().any(|endpoint| endpoint.trim().is_empty()) {
         problems.push(flags("--discovery-endpoints must not contain empty endpoints"));
     }
-    problems.extend(check_members_file(c).err().map(flags));
+    problems.extend(check_members_file(c).err().map(|text| flags(text).also_embedded(text)));
 }
 
 fn check_members_file(c: &Config) -> Result<(), &'static str> {

@@ -250,6 +250,15 @@ mod tests {
     }
 
     #[test]
+    fn invalid_utf_16_is_refused() {
+        let text = "\u{feff}{\"keys\": [{\"key\": \"a\", \"value\": \"?\"}]}".encode_utf16();
+        let units = text.map(|unit| if unit == u16::from(b'?') { 0xd800 } else { unit });
+        let error =
+            parse(&Vec::from_iter(units.flat_map(u16::to_le_bytes)), &DumpOptions::default()).err().unwrap();
+        assert!(error.contains("invalid UTF-16"), "{error}");
+    }
+
+    #[test]
     fn gzip_is_refused_with_advice() {
         assert!(parse(b"\x1f\x8b\x08\0", &DumpOptions::default()).err().unwrap().contains("gzip -dc"));
     }

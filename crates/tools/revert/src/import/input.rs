@@ -32,6 +32,8 @@ pub struct Progress {
     column: Cell<usize>,
     is_within_line: Cell<bool>,
     entry_bytes: Cell<usize>,
+    /// Whether the file begins with a byte order mark of UTF-16, once it has been read from.
+    is_utf16: Cell<Option<bool>>,
 }
 
 impl Progress {
@@ -68,17 +70,31 @@ pub enum Next {
     End,
 }
 
+/// A file that tells [`Progress`] its encoding, which the decoder keeps to itself.
+struct File<'a>(&'a mut dyn Read, &'a Progress);
+
+impl Read for File<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let len = self.0.read(buffer)?;
+        self.1.is_utf16.update(|known| known.or(buffer[..len].first().map(|first| *first >= 0xfe)));
+        Ok(len)
+    }
+}
+
 /// The text of a file in UTF-8, or in UTF-16 with a byte order mark.
 pub struct Input<'a> {
-    text: BufReader<DecodeReaderBytes<&'a mut dyn Read, Vec<u8>>>,
+    text: BufReader<DecodeReaderBytes<File<'a>, Vec<u8>>>,
+    /// The last three bytes of the text, if the file is in UTF-16.
+    recent: [u8; 3],
     progress: &'a Progress,
 }
 
 impl<'a> Input<'a> {
     pub fn new(file: &'a mut dyn Read, progress: &'a Progress) -> Input<'a> {
         // Invalid UTF-8 must reach the parser, which refuses it. The decoder would replace it.
-        let text = DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(file);
-        Input { text: BufReader::with_capacity(BUFFER_BYTES, text), progress }
+        let text =
+            DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(File(file, progress));
+        Input { text: BufReader::with_capacity(BUFFER_BYTES, text), recent: [0; 3], progress }
     }
 
     /// Skips what may precede a document.
@@ -110,6 +126,17 @@ impl<'a> Input<'a> {
         self.progress.advance(byte);
         if self.progress.is_entry_too_large() {
             return Err(io::ErrorKind::FileTooLarge.into());
+        }
+        // The decoder replaces invalid UTF-16, which would change a key or a value.
+        if self.progress.is_utf16.get() == Some(true) {
+            self.recent = [self.recent[1], self.recent[2], byte];
+            if self.recent == "\u{fffd}".as_bytes() {
+                let at = self.progress.position();
+                let text = format!(
+                    "{at}: invalid UTF-16, or the character U+FFFD; correct it, or save the file as UTF-8"
+                );
+                return Err(io::Error::new(io::ErrorKind::InvalidData, text));
+            }
         }
         Ok(Some(byte))
     }
