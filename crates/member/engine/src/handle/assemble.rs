@@ -297,7 +297,7 @@ fn peer_dependencies(
         files: snapshot::Files {
             disk: parts.disk.clone(),
             dir: config.snap_path(),
-            wal_dir: config.wal_path(),
+            wal_dir: config.keeps_missing_entries().then(|| config.wal_path()),
             database: parts.database.clone(),
             incoming: Transfers::new(snapshot::INCOMING_MAX),
             installing: tokio::sync::Mutex::default(),

@@ -46,8 +46,8 @@ pub struct Files {
     pub disk: Arc<dyn Disk>,
     /// The directory `member/snap`.
     pub dir: PathBuf,
-    /// The directory of the WAL.
-    pub wal_dir: PathBuf,
+    /// The directory of the WAL, unless `--snapshot-catchup-entries` fixes how far a follower is served from the log.
+    pub wal_dir: Option<PathBuf>,
     /// Its data status decides whether snapshots are sent and accepted.
     pub database: replica::Database,
     /// Snapshots that are being received.
@@ -99,7 +99,7 @@ impl Peer {
 impl Peers {
     /// Tells the node which entries the WAL has from before the last start, since they may serve instead of a snapshot.
     async fn offer_old_segments(&self, committed: (Index, raft::Term)) {
-        let Files { disk, wal_dir, .. } = &self.0.deps.files;
+        let Files { disk, wal_dir: Some(wal_dir), .. } = &self.0.deps.files else { return };
         let (disk, wal_dir) = (disk.clone(), wal_dir.clone());
         let survey = move || replica::SnapshotFiles::survey_log(&*disk, &wal_dir, committed);
         self.input(Input::OlderEntries(nonblocking::blocking::run(survey).await.unwrap_or_default()));
