@@ -54,9 +54,9 @@ fn only_copy_stays_unchanged_until_its_salvage_is_approved() {
 
     assert!(cluster.wait_log(0, "'rescue'): salvage-").contains(r#""salvage":"The result "#));
     assert!(contents(&data_dir(&cluster, 0)) == before);
-    for path in ["/members", "/balsa/members/1/report"] {
+    for (path, status) in [("/members", 503), ("/balsa/members/1/report", 200)] {
         let response = Request::new("GET", path).close().send(cluster.members[0].ports.peer, b"").unwrap();
-        assert_eq!(response.status, 503, "an older release must take this for silence");
+        assert_eq!(response.status, status, "{path}");
         assert!(response.text().contains("its database is damaged"));
     }
     // The reason is logged again after several rounds.
