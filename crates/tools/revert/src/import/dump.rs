@@ -145,6 +145,7 @@ mod tests {
     fn parse(mut bytes: &[u8], options: &DumpOptions) -> Result<Dump, String> {
         Dump::parse(&mut bytes, options).map_err(|error| match error {
             DumpError::Refused(text) => text,
+            DumpError::Read(error) if error.kind() == std::io::ErrorKind::InvalidData => error.to_string(),
             DumpError::Read(error) => panic!("{error}"),
         })
     }
