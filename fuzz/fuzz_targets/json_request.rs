@@ -2,11 +2,11 @@
 //! refused or becomes a message that decodes.
 #![no_main]
 
-use json::Splitter;
 use libfuzzer_sys::fuzz_target;
 use prost::Message as _;
 use proto::etcdserverpb as pb;
 use proto::methods::Method;
+use service::json::{self, Splitter};
 
 fn split(body: &[u8], chunk_bytes: usize) -> Vec<bytes::Bytes> {
     let (mut splitter, mut objects) = (Splitter::new(1 << 20), Vec::new());

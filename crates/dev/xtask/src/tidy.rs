@@ -78,7 +78,6 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
             "http2",
             "bootstrap",
             "introspect",
-            "json",
             "usage",
             "logging",
             "mvcc",
@@ -168,7 +167,6 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("client", &["nonblocking", "http1", "tls", "proto"]),
     ("http1", &[]),
     ("http2", &[]),
-    ("json", &["proto"]),
     ("kubernetes", &["kubestore", "golang"]),
     (
         "salvage",
@@ -329,7 +327,7 @@ const MEMBER_LAYERS: &[&[&str]] = &[
     &["resources", "write"],
     &["applied"],
     &["feature", "stats"],
-    &["end", "host", "limits", "metrics", "status", "version"],
+    &["end", "host", "json", "limits", "metrics", "status", "version"],
 ];
 
 /// Crates in which `async` is allowed.

@@ -6,6 +6,7 @@
 mod audit;
 mod future_watches;
 mod http;
+pub mod json;
 mod leases;
 mod member;
 mod quotas;

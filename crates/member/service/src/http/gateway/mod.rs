@@ -23,11 +23,11 @@ use grpc::listener::Client;
 use grpc::request_body::RequestBody;
 use grpc::response_body::{Body, StreamResponse};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, header};
-use json::Ignored;
 use proto::methods::{Kind, Method};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use crate::json::Ignored;
 use crate::member::Member;
 use crate::rpc;
 use crate::traffic::Caller;

@@ -9,10 +9,10 @@ use futures_util::{StreamExt as _, stream};
 use grpc::listener::{Client, Remote};
 use grpc::memory::{Account, Reservation, Stage};
 use grpc::request_body::RequestBody;
-use json::{Ignored, Splitter};
 use proto::methods::{Kind, Method};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
+use crate::json::{self, Ignored, Splitter};
 use crate::member::Member;
 use crate::rpc;
 

@@ -10,11 +10,11 @@ use futures_util::future::BoxFuture;
 use futures_util::future::{MaybeDone, maybe_done};
 use grpc::memory::{Account, Reservation, Stage};
 use grpc::response_body::{Body, Chunk, Chunks};
-use json::Progress;
 use proto::methods::Method;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::errors::ErrorFormat;
+use crate::json::{self, Progress};
 
 /// Length of the JSON that is written without yielding, and of a chunk of a unary response.
 const STEP_BYTES: usize = 128 * 1024;

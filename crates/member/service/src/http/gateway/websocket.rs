@@ -25,6 +25,7 @@ use tokio_tungstenite::tungstenite::{Error, Message};
 
 use super::errors::ErrorFormat;
 use super::start_call;
+use crate::json;
 use crate::member::Member;
 
 /// Maximum length of a message from the client. A longer request can be sent in several messages.

@@ -12,7 +12,7 @@ use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, Se
 use proto::methods::Method;
 use proto::mvccpb::KeyValue;
 
-use crate::{Error, FRAME_HEADER_BYTES, descriptor};
+use super::{Error, FRAME_HEADER_BYTES, descriptor};
 
 /// Maximum size of the key of a field together with its number or its length.
 const FIELD_HEAD_BYTES_MAX: usize = 5 + 10;

@@ -10,7 +10,7 @@ use proto::methods::Method;
 use serde::de::{self, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
-use crate::{Error, FRAME_HEADER_BYTES, Ignored, descriptor, excerpt, invalid_character, scalar};
+use super::{Error, FRAME_HEADER_BYTES, Ignored, descriptor, excerpt, invalid_character, scalar};
 
 /// Maximum nesting of messages. A nested txn takes two levels, and a member accepts 256 of those.
 pub const NESTING_MAX: usize = 2 * 256 + 4;

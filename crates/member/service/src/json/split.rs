@@ -3,7 +3,7 @@
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use crate::{Error, excerpt, invalid_character};
+use super::{Error, excerpt, invalid_character};
 
 /// Maximum nesting of objects and arrays, as in Go. It includes the values of unknown fields.
 const DEPTH_MAX: usize = 10_000;

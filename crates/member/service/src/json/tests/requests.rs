@@ -1,10 +1,10 @@
 //! Requests are split and converted by the rules of Go's gateway. `server/tests/gateway` compares them with Go etcd.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
-use json::{Error, NESTING_MAX, Splitter};
 use prost::Message;
 use proto::etcdserverpb as pb;
 use proto::methods::Method;
+
+use crate::json::{self, Error, NESTING_MAX, Splitter};
 
 fn convert<M: Message + Default>(method: Method, text: &str) -> Result<M, String> {
     let frame = json::request(method, text.as_bytes()).map_err(|error| error.to_string())?.frame;

@@ -25,7 +25,7 @@ impl Ignored {
         if self.has_more {
             return;
         }
-        let name = crate::excerpt(name, NAME_CHARS_MAX);
+        let name = super::excerpt(name, NAME_CHARS_MAX);
         let note = format!("{kind} \"{}\"", name.escape_default());
         if self.notes.iter().any(|earlier| earlier.starts_with(&note)) {
             return;

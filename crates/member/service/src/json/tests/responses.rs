@@ -1,13 +1,13 @@
 //! Responses that are converted piece by piece equal those that `prost-reflect` converts as a whole.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use bytes::Bytes;
 use fastrand::Rng;
-use json::{Progress, Responses};
 use prost::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, Kind, MessageDescriptor, SerializeOptions, Value};
 use proto::etcdserverpb as pb;
 use proto::methods::{DESCRIPTORS, Method};
+
+use crate::json::{Progress, Responses};
 
 fn random_message(rng: &mut Rng, descriptor: MessageDescriptor, depth: usize) -> DynamicMessage {
     let mut message = DynamicMessage::new(descriptor.clone());

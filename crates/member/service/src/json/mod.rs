@@ -1,4 +1,4 @@
-//! # json: the JSON form of the API
+//! The JSON form of the API.
 //!
 //! Converts the requests of etcd's JSON gateway to protobuf, and the responses back, without I/O. The conversion
 //! follows the descriptors of the `.proto` files, so no message has code of its own (docs/decisions/0032).
@@ -8,14 +8,14 @@
 //! | find the JSON objects in a request body | [`Splitter`] |
 //! | convert one of them to a gRPC message | [`request()`] |
 //! | convert gRPC messages to JSON while they arrive | [`Responses`] |
-//!
-//! The crate is internal to Balsa.
 
 mod ignored;
 mod request;
 mod response;
 mod scalar;
 mod split;
+#[cfg(test)]
+mod tests;
 
 use std::sync::LazyLock;
 
