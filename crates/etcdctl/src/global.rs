@@ -188,7 +188,7 @@ pub fn repeat(flags: &Flags) -> Vec<String> {
             "endpoints" => flags.list("endpoints").join(","),
             _ => effective_value(flags, flag),
         };
-        Some(format!("--{}={}", flag.name, revert::shell_word(value.as_bytes())))
+        Some(format!("--{}={}", flag.name, bulk::shell_word(value.as_bytes())))
     };
     FLAGS
         .iter()

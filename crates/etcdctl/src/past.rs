@@ -1,6 +1,6 @@
 //! What `revert` and `console` need to read earlier states.
+use bulk::Backup;
 use kubernetes::registry::Registry;
-use revert::Backup;
 
 use crate::failure::Failure;
 use crate::flag::{Flag, Flags, Kind, flag};

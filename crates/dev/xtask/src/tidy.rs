@@ -174,7 +174,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     ("diagnosis", &["client", "golang", "usage", "proto", "tls"]),
     (
-        "revert",
+        "bulk",
         &["client", "golang", "kubernetes", "usage", "restore", "store", "mvcc", "backend", "disk", "proto"],
     ),
     (
@@ -184,7 +184,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
             "diagnosis",
             "golang",
             "kubernetes",
-            "revert",
+            "bulk",
             "tls",
             "store",
             "mvcc",
@@ -206,7 +206,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
             "diagnosis",
             "kubernetes",
             "offline",
-            "revert",
+            "bulk",
             "terminal",
             "tls",
             "proto",
@@ -351,7 +351,7 @@ const ASYNC: &[&str] = &[
     "objects",
     "diagnosis",
     "console",
-    "revert",
+    "bulk",
 ];
 
 /// Crates with the I/O of members and proxies, which must survive a lack of threads and resolve names in one way.

@@ -1,11 +1,11 @@
 //! `etcdctl export`: prints keys as a file that people can edit, and that `import` reads back.
 use std::io::{IsTerminal, Write};
 
+use bulk::export::Encoder;
+use bulk::{Neighbours, Scan, State, count_keys};
 use cli::output::StdoutData;
 use client::range;
 use console::Key;
-use revert::export::Encoder;
-use revert::{Neighbours, Scan, State, count_keys};
 
 use super::ls::{explain, hint_at_wildcard, needs_quorum, prefix_argument};
 use super::{CONSISTENCY, import};

@@ -1,12 +1,12 @@
 //! `etcdctl get`
 use std::io::IsTerminal as _;
 
+use bulk::{fits_shell, shell_word};
 use bytes::Bytes;
 use cli::Format;
 use console::Key;
 use proto::etcdserverpb::RangeRequest;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
-use revert::{fits_shell, shell_word};
 
 use super::{CONSISTENCY, DECODE, is_linearizable};
 use crate::call::Call;

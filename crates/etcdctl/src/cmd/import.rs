@@ -7,11 +7,11 @@ use std::os::unix::ffi::OsStrExt;
 use std::sync::Once;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use bulk::{Action, Dump, DumpError, DumpOptions, Error, Outcome, Plan, Skip, Step, count_keys};
 use bytes::Bytes;
 use cli::Format;
 use client::Client;
 use console::Key;
-use revert::{Action, Dump, DumpError, DumpOptions, Error, Outcome, Plan, Skip, Step, count_keys};
 use serde_json::json;
 
 use super::ls::unescape;

@@ -2,11 +2,11 @@
 use std::io::IsTerminal;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use bulk::{Error, Scan, State};
 use bytes::Bytes;
 use cli::Format;
 use client::range;
 use console::{Child, Key, Level};
-use revert::{Error, Scan, State};
 use serde_json::json;
 
 use super::{CONSISTENCY, is_linearizable};
@@ -94,7 +94,7 @@ pub fn hint_at_wildcard(prefix: &[u8], command: &str) {
     let Some(at) = prefix.iter().position(|byte| b"*?".contains(byte)) else { return };
     if std::io::stderr().is_terminal() {
         let wildcard = char::from(prefix[at]);
-        let start = revert::shell_word(Key::copy(&prefix[..at]).to_string().as_bytes());
+        let start = bulk::shell_word(Key::copy(&prefix[..at]).to_string().as_bytes());
         eprintln!(
             "Hint: the argument is a prefix, and {wildcard} is no wildcard. Try `etcdctl {command} {start}`."
         );

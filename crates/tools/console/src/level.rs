@@ -1,7 +1,7 @@
 //! Reads one level of the tree of keys, for the page and for `etcdctl ls`.
+use bulk::{KeyRange, Scan, State};
 use bytes::Bytes;
 use client::range;
-use revert::{KeyRange, Scan, State};
 
 use crate::key::{self, Key};
 
@@ -36,7 +36,7 @@ impl Level {
     }
 
     /// Returns the next children in order, or `None` at the end. The first page is only empty if the level is.
-    pub async fn next(&mut self, state: &State) -> revert::Result<Option<Vec<Child>>> {
+    pub async fn next(&mut self, state: &State) -> bulk::Result<Option<Vec<Child>>> {
         let Some(page) = self.scan.next(state).await? else { return Ok(None) };
         let mut children = Vec::<Child>::new();
         for kv in &page {
@@ -63,7 +63,7 @@ impl Level {
     }
 
     /// Like [`Level::next`], for a caller that needs no counts. The pages shrink while they have few children.
-    pub async fn next_names(&mut self, state: &State) -> revert::Result<Option<Vec<Child>>> {
+    pub async fn next_names(&mut self, state: &State) -> bulk::Result<Option<Vec<Child>>> {
         let children = self.next(state).await?;
         self.scan.limit_next_page(KEYS_PER_CHILD * children.as_ref().map_or(0, Vec::len).max(1));
         Ok(children)

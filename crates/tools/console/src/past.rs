@@ -5,10 +5,10 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::time::Instant;
 
+use bulk::revert::history::Change;
+use bulk::{Backup, Exported, SnapshotFile, State};
 use http::StatusCode;
 use kubernetes::registry::Registry;
-use revert::history::Change;
-use revert::{Backup, Exported, SnapshotFile, State};
 use serde::Deserialize;
 use tokio::sync::{Mutex, MutexGuard};
 

@@ -159,12 +159,12 @@ impl From<client::Error> for Problem {
     }
 }
 
-impl From<revert::Error> for Problem {
-    fn from(error: revert::Error) -> Problem {
+impl From<bulk::Error> for Problem {
+    fn from(error: bulk::Error) -> Problem {
         match error {
-            revert::Error::Cluster(error) => error.into(),
-            revert::Error::File(error) => error.into(),
-            revert::Error::Denied(key) => Problem::new(
+            bulk::Error::Cluster(error) => error.into(),
+            bulk::Error::File(error) => error.into(),
+            bulk::Error::Denied(key) => Problem::new(
                 StatusCode::FORBIDDEN,
                 format!("This user has no permission for the key {key}."),
                 "A change needs the permission to read and to write. Access shows which keys it may use.",

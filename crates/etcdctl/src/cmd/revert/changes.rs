@@ -1,8 +1,8 @@
 //! Lists the recent changes of the chosen keys.
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use bulk::Backup;
+use bulk::revert::history::{Change, Group, Groups, Kind};
 use kubernetes::printable_line;
-use revert::Backup;
-use revert::history::{Change, Group, Groups, Kind};
 use serde_json::json;
 
 use super::{Revert, explain, moment};
@@ -126,7 +126,7 @@ async fn read_backup(
         .for_each(|line| eprintln!("{line}"));
     Ok(format!(
         "This covers --since={} up to the last upload, apart from any gaps in `etcdutl backup list`.",
-        revert::shell_word(since.as_bytes())
+        bulk::shell_word(since.as_bytes())
     ))
 }
 
@@ -169,8 +169,8 @@ fn table_of_edits(edits: &[Change]) -> String {
 fn undo_edit(revert: &Revert, change: &Change) -> String {
     let mut words = moment::flags(change.revision - 1, change.timeline);
     words.extend((!revert.flags.is_on("overwrite")).then(|| "--overwrite".into()));
-    let keys = revert::Keys::Range((change.key.clone(), Default::default()));
-    revert::Selection { keys, ..revert.selection.clone() }.command(&revert.with_flags(words))
+    let keys = bulk::Keys::Range((change.key.clone(), Default::default()));
+    bulk::Selection { keys, ..revert.selection.clone() }.command(&revert.with_flags(words))
 }
 
 fn command(revert: &Revert, Group { first, .. }: &Group) -> String {

@@ -5,10 +5,10 @@ mod write;
 
 use std::io::IsTerminal;
 
+use bulk::{Backup, Error, Keys, Options, Plan, Selection, shell_word};
 use bytes::Bytes;
 use cli::Format;
 use client::{Client, range};
-use revert::{Backup, Error, Keys, Options, Plan, Selection, shell_word};
 
 use self::moment::Moment;
 pub use self::write::{Ending, apply};

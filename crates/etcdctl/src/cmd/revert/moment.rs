@@ -1,7 +1,7 @@
 //! Opens the earlier state that the flags name.
 use std::path::Path;
 
-use revert::{Backup, Exported, SnapshotFile, State};
+use bulk::{Backup, Exported, SnapshotFile, State};
 
 use super::{Revert, explain};
 use crate::failure::{Failure, code};

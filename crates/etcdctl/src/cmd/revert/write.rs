@@ -3,9 +3,9 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use bulk::{Action, Outcome, Plan, count_keys};
 use cli::printable;
 use client::Client;
-use revert::{Action, Outcome, Plan, count_keys};
 use serde_json::json;
 
 use super::moment::{self, Moment};
@@ -75,7 +75,7 @@ pub async fn run(
 }
 
 /// Replaces the advice of the error, because a plain compaction could destroy what is being restored.
-fn explain_quota(error: &revert::Error) -> Failure {
+fn explain_quota(error: &bulk::Error) -> Failure {
     let text = error.to_string();
     let cause = text.split("; ").next().unwrap_or_default();
     let advice = "The history counts too, but it may be the only copy of these keys. Either raise the quota, or move the \
@@ -90,7 +90,7 @@ fn source(Revert { flags, .. }: &Revert) -> String {
 
 /// Returns a command line that makes room without losing the moment, and then reverts to it.
 async fn finish_after_compaction(revert: &Revert, moment: &Moment) -> Result<String, Failure> {
-    let latest = revert::State::of_cluster(&revert.client)
+    let latest = bulk::State::of_cluster(&revert.client)
         .latest_revision(&revert.selection.bounds().0)
         .await
         .map_err(explain)?;
@@ -102,7 +102,7 @@ async fn finish_after_compaction(revert: &Revert, moment: &Moment) -> Result<Str
         eprintln!("The history is in {file} already. Keep that file, and raise the quota.");
         return Ok(revert.command(words));
     }
-    let endpoint = revert::shell_word(revert.client.endpoints()[0].as_bytes());
+    let endpoint = bulk::shell_word(revert.client.endpoints()[0].as_bytes());
     let compaction = usage::safe_compaction(&file, latest, &endpoint, &revert.connection);
     Ok(format!("{compaction} && {}", revert.command(words)))
 }
@@ -118,7 +118,7 @@ pub async fn apply(
     plan: &mut Plan,
     outcome: &mut Outcome,
     signals: &mut Signals,
-) -> Result<Ending, revert::Error> {
+) -> Result<Ending, bulk::Error> {
     let (bar, goes_on) =
         (terminal::progress::steps("writing", plan.writes().count() as u64), Cell::new(true));
     let advance = |done: usize| {

@@ -1,6 +1,6 @@
 //! Users and roles with their permissions.
+use bulk::{KeySet, Rights};
 use proto::authpb::Permission;
-use revert::{KeySet, Rights};
 use serde_json::{Value, json};
 
 use crate::key::Key;

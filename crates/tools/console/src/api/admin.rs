@@ -1,4 +1,5 @@
 //! Changes users and roles, and revokes leases. The page first shows the equal command, and any warning.
+use bulk::{KeyRange, count_keys, fits_shell, shell_word};
 use bytes::Bytes;
 use client::{Client, range};
 use diagnosis::password::NewPassword;
@@ -10,7 +11,6 @@ use proto::etcdserverpb::{
     AuthRoleRevokePermissionRequest, AuthUserAddRequest, AuthUserChangePasswordRequest,
     AuthUserDeleteRequest, AuthUserGrantRoleRequest, AuthUserRevokeRoleRequest, LeaseRevokeRequest,
 };
-use revert::{KeyRange, count_keys, fits_shell, shell_word};
 use serde::Deserialize;
 use serde_json::{Value, json};
 

@@ -2,11 +2,11 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+use bulk::{KeyRange, State};
 use futures_util::stream::{self, LocalBoxStream, StreamExt};
 use http::StatusCode;
 use proto::etcdserverpb::{RangeRequest, WatchCreateRequest, WatchResponse};
 use proto::mvccpb::KeyValue;
-use revert::{KeyRange, State};
 use serde::Deserialize;
 use serde_json::{Value, json};
 

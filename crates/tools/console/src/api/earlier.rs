@@ -1,9 +1,9 @@
 //! Helps to choose an earlier moment.
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use bulk::revert::history::{Change, Group, Groups, Kind};
+use bulk::{Keys, Selection};
 use client::range;
-use revert::history::{Change, Group, Groups, Kind};
-use revert::{Keys, Selection};
 use serde::Deserialize;
 use serde_json::{Value, json};
 

@@ -1,8 +1,8 @@
 //! Sends the keys below a prefix in the format of `etcdctl export`. Secrets are withheld until the user asks for them.
+use bulk::export::Encoder;
+use bulk::{Scan, State};
 use client::range;
 use proto::mvccpb::KeyValue;
-use revert::export::Encoder;
-use revert::{Scan, State};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -102,7 +102,7 @@ fn to_text(part: &[u8]) -> String {
     String::from_utf8_lossy(part).into_owned()
 }
 
-fn explain(error: revert::Error, moment: Moment) -> Problem {
+fn explain(error: bulk::Error, moment: Moment) -> Problem {
     let problem = Problem::from(error);
     if problem.is_compacted() && moment.revision <= 0 {
         return Problem { advice: "A compaction has overtaken the download. Try again.", ..problem };

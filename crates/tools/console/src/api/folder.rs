@@ -1,11 +1,11 @@
 //! Deletes a folder. The page first shows the number of its keys, and then confirms that state.
+use bulk::{KeyRange, State};
 use client::range;
 use http::StatusCode;
 use kubernetes::Decoded;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::request_op::Request::RequestDeleteRange;
 use proto::etcdserverpb::{Compare, DeleteRangeRequest, RangeRequest, RequestOp, TxnRequest};
-use revert::{KeyRange, State};
 use serde::Deserialize;
 use serde_json::{Value, json};
 

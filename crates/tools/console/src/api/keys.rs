@@ -2,10 +2,10 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use bulk::{KeyRange, KeySet, State};
 use bytes::Bytes;
 use client::range;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
-use revert::{KeyRange, KeySet, State};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

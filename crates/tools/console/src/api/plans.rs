@@ -4,9 +4,9 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::rc::Rc;
 
+use bulk::{Outcome, Plan, State, count_keys};
 use bytes::Bytes;
 use http::StatusCode;
-use revert::{Outcome, Plan, State, count_keys};
 use serde::Deserialize;
 use serde_json::json;
 

@@ -1,7 +1,7 @@
 //! Previews the revert of a key, a folder or a namespace.
+use bulk::{Keys, Options, Plan, Selection};
 use bytes::Bytes;
 use client::range;
-use revert::{Keys, Options, Plan, Selection};
 use serde::Deserialize;
 use serde_json::{Value, json};
 

@@ -1,10 +1,10 @@
 //! Finds the keys that contain a text, or whose values do. The case of ASCII letters is ignored.
 use std::time::{Duration, Instant};
 
+use bulk::State;
 use kubernetes::{Decoded, secrets};
 use memchr::memmem::Finder;
 use proto::mvccpb::KeyValue;
-use revert::State;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 

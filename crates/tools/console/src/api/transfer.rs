@@ -2,9 +2,9 @@
 use std::collections::BTreeMap;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use bulk::{Action, Dump, DumpError, DumpOptions, Outcome, Plan, Skip, Step, Transfer, count_keys};
 use bytes::Bytes;
 use http::StatusCode;
-use revert::{Action, Dump, DumpError, DumpOptions, Outcome, Plan, Skip, Step, Transfer, count_keys};
 use serde::Deserialize;
 use serde_json::{Value, json};
 

@@ -60,7 +60,7 @@ impl Sessions {
         let client = self.check_password(address, &credentials).await?;
         let name = credentials.name;
         let sibling = self.make_room(&name)?;
-        let flags = vec![format!("--user={}", revert::shell_word(name.as_bytes()))];
+        let flags = vec![format!("--user={}", bulk::shell_word(name.as_bytes()))];
         let cluster = Cluster { client, user: Some(name), is_visitor: true, flags, ..self.cluster.clone() };
         let visitor = Visitor::new(cluster, Rc::clone(&self.past), self.idle_timeout, sibling.as_deref());
         let secret = format!("{:032x}", rand::random::<u128>());

@@ -1,6 +1,7 @@
 //! A running cluster as the source of a console.
 use std::time::Duration;
 
+use bulk::{KeyRange, Rights, State};
 use bytes::Bytes;
 use client::Client;
 use http::StatusCode;
@@ -9,7 +10,6 @@ use proto::etcdserverpb::{
     AuthRoleGetRequest, AuthRoleListRequest, AuthStatusRequest, AuthUserGetRequest, AuthUserListRequest,
     LeaseLeasesRequest, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, WatchCreateRequest,
 };
-use revert::{KeyRange, Rights, State};
 
 use super::Access;
 use crate::problem::{Problem, Result};
@@ -64,8 +64,10 @@ impl Cluster {
     pub(super) async fn deletions(&self, key: &Bytes, current: i64) -> Result<Vec<i64>> {
         let (key, filters, mut revisions) = (key.clone(), vec![FilterType::Noput.into()], Vec::new());
         let request = WatchCreateRequest { key, start_revision: 1, filters, ..WatchCreateRequest::default() };
-        revert::history::replay(&self.client, request, current, |kv, _| revisions.push(kv.mod_revision))
-            .await?;
+        bulk::revert::history::replay(&self.client, request, current, |kv, _| {
+            revisions.push(kv.mod_revision)
+        })
+        .await?;
         Ok(revisions)
     }
 

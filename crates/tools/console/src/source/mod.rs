@@ -4,13 +4,13 @@ mod download;
 mod readable;
 mod snapshot;
 
+use bulk::{KeyRange, State};
 use bytes::Bytes;
 use client::range;
 use http::StatusCode;
 use proto::authpb::Permission;
 use proto::etcdserverpb::{LeaseTimeToLiveResponse, RangeRequest, RangeResponse};
 use proto::mvccpb::KeyValue;
-use revert::{KeyRange, State};
 
 pub use self::cluster::Cluster;
 pub(crate) use self::readable::Readable;

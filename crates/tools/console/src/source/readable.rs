@@ -1,10 +1,10 @@
 //! Reads all keys with a prefix that the user may read, in order.
 use std::collections::VecDeque;
 
+use bulk::{Scan, State};
 use bytes::Bytes;
 use client::range;
 use proto::mvccpb::KeyValue;
-use revert::{Scan, State};
 
 use super::Source;
 use crate::problem::Result;

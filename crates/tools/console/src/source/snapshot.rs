@@ -3,6 +3,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use backend::{Bucket, ReadTx, schema};
+use bulk::SnapshotFile;
 use bytes::Bytes;
 use mvcc::RecordKey;
 use prost::Message;
@@ -10,7 +11,6 @@ use proto::authpb::{Role, User};
 use proto::etcdserverpb::LeaseTimeToLiveResponse;
 use proto::leasepb::Lease;
 use proto::mvccpb::KeyValue;
-use revert::SnapshotFile;
 use store::Member;
 
 use super::Access;

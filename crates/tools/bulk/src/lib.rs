@@ -1,23 +1,20 @@
-//! Brings keys of a running cluster back to an earlier state, for `etcdctl revert` and the console.
+//! Operations on many keys of a running cluster, for `etcdctl` and the console: `revert`, `import`, `export`, and
+//! `transfer`, which copies or renames keys.
 //!
 //! This crate is internal to Balsa. Its API may change in any release.
 //!
-//! `history` helps to find the moment, and `read` opens its [`State`]. `compare` turns that and the present into a
-//! [`Plan`], which `objects` adapts to Kubernetes, `preview` shows and `apply` writes. `import` makes a plan from a
-//! [`Dump`] instead, for `etcdctl import`, and `export` writes such a file. `transfer` makes one that copies or
-//! renames keys.
+//! `read` opens a [`State`] of the keys, present or past. Each operation that writes makes a [`Plan`], which `objects`
+//! adapts to Kubernetes and `apply` writes.
 
 mod apply;
-mod compare;
 mod error;
 pub mod export;
-pub mod history;
 mod import;
 mod neighbours;
 mod objects;
 mod plan;
-mod preview;
 mod read;
+pub mod revert;
 mod rights;
 mod selection;
 mod spool;

@@ -5,7 +5,8 @@ use kubernetes::{Decoded, Object};
 use serde_json::Value;
 
 use super::facts::items;
-use crate::{Plan, Result, Skip, Step, count_keys, preview};
+use crate::revert::preview;
+use crate::{Plan, Result, Skip, Step, count_keys};
 
 /// The fields that the API server or a controller sets: the kind or nothing for all kinds, the parent, and the names.
 #[rustfmt::skip]

@@ -13,7 +13,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 
 use super::SnapshotFile;
-use crate::history::{Change, Kind};
+use crate::revert::history::{Change, Kind};
 use crate::{Error, Result};
 
 const INSTALL: &str = "install Balsa's etcdutl in the directory of etcdctl";
