@@ -6,7 +6,7 @@ use cluster::Member;
 use cluster::lived::Trait;
 use serde_json::Value;
 
-use super::site::{Site, patiently};
+use super::chain::{Chain, patiently};
 use crate::{Result, sandbox};
 
 /// The directory on the file server.
@@ -17,16 +17,16 @@ const SHARE: &str = "/run/mnt/share";
 const KEY_FILE: &str = "/run/backup.key";
 
 /// Turns the backup on. The settings are variables, because Go etcd would refuse the flags.
-pub fn configure(site: &mut Site) -> Result {
-    site.shell(&format!("mkdir {EXPORT} {MOUNTS} && mount -t tmpfs mounts {MOUNTS}"))?;
-    site.shell(&format!("mkdir {SHARE} && mount -o remount,ro {MOUNTS}"))?;
+pub fn configure(chain: &mut Chain) -> Result {
+    chain.shell(&format!("mkdir {EXPORT} {MOUNTS} && mount -t tmpfs mounts {MOUNTS}"))?;
+    chain.shell(&format!("mkdir {SHARE} && mount -o remount,ro {MOUNTS}"))?;
     mount_share()?;
 
-    site.shell(&format!("etcdutl backup keygen {KEY_FILE}"))?;
+    chain.shell(&format!("etcdutl backup keygen {KEY_FILE}"))?;
     for path in [SHARE, KEY_FILE] {
-        site.cluster.give_to_members(Path::new(path))?;
+        chain.cluster.give_to_members(Path::new(path))?;
     }
-    for member in &mut site.cluster.members {
+    for member in &mut chain.cluster.members {
         member.variables.extend([
             ("ETCD_BACKUP_URL".into(), format!("file://{SHARE}")),
             ("ETCD_BACKUP_KEY_FILE".into(), KEY_FILE.into()),
@@ -49,14 +49,14 @@ fn mount_share() -> Result {
 }
 
 /// Waits until the backup has all that a member has acknowledged, and returns the timeline.
-pub fn await_upload(site: &Site, member: &Member) -> Result<u64> {
+pub fn await_upload(chain: &Chain, member: &Member) -> Result<u64> {
     let start = Instant::now();
     let marker = format!("marker/{:016x}", fastrand::u64(..));
     patiently(|| {
         // Each attempt writes, because the log does not show a write that is part of a base.
-        site.ctl_on(member, &format!("put {marker} 1"))?;
+        chain.ctl_on(member, &format!("put {marker} 1"))?;
         let seconds = start.elapsed().as_secs() + 2;
-        let changes = site.shell(&format!(
+        let changes = chain.shell(&format!(
             "etcdutl backup log {} --prefix={marker} --since={seconds}s -w json",
             access()
         ))?;
@@ -67,11 +67,15 @@ pub fn await_upload(site: &Site, member: &Member) -> Result<u64> {
 }
 
 /// Returns the command of docs/backup.md that restores the latest state for a member, without a new token.
-pub fn restore_command(site: &Site, member: &Member) -> String {
+pub fn restore_command(chain: &Chain, member: &Member) -> String {
     if member.lived.has(Trait::Init) {
         return format!("etcdutl backup restore --config-file={}/etcd.conf.yml", member.config_dir.display());
     }
-    format!("etcdutl backup restore {} {}", access(), member.restore_flags(&site.cluster.initial()).join(" "))
+    format!(
+        "etcdutl backup restore {} {}",
+        access(),
+        member.restore_flags(&chain.cluster.initial()).join(" ")
+    )
 }
 
 fn access() -> String {

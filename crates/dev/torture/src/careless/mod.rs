@@ -1,11 +1,11 @@
 //! A careless operator chains mistakes on a supervised cluster, and removes their cause. A disaster and its rescue
 //! follow (docs/testing.md).
 mod backup;
+mod chain;
 mod disasters;
 mod mistakes;
 mod rescue;
 mod restore_drill;
-mod site;
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Instant;
@@ -13,11 +13,11 @@ use std::time::Instant;
 use cluster::reference::Release;
 use parking_lot::Mutex;
 
+use self::chain::Chain;
 pub use self::disasters::DISASTERS;
 use self::disasters::Disaster;
 pub use self::mistakes::MISTAKES;
 use self::mistakes::Mistake;
-use self::site::Site;
 use crate::options::Options;
 use crate::{Result, sandbox};
 
@@ -77,13 +77,13 @@ pub fn run(options: &Options, settings: &Settings) -> Result<bool> {
 
 fn run_chain(options: &Options, settings: &Settings) -> Result<bool> {
     let start = Instant::now();
-    let mut site = Site::start(options)?;
+    let mut chain = Chain::start(options)?;
     let mut story = Vec::new();
-    let outcome = play(&mut site, settings, &mut story);
+    let outcome = play(&mut chain, settings, &mut story);
     let verdict = match &outcome {
         Ok(true) => "passed".into(),
         Ok(false) => "passed; no quorum was left intact".into(),
-        Err(problem) => format!("FAILED: {problem}; logs: {}", site.out.display()),
+        Err(problem) => format!("FAILED: {problem}; logs: {}", chain.out.display()),
     };
     let seconds = start.elapsed().as_secs();
     println!("seed {} ({}), {seconds} s: {}: {verdict}", options.seed, options.lived(), story.join(", "));
@@ -91,26 +91,26 @@ fn run_chain(options: &Options, settings: &Settings) -> Result<bool> {
 }
 
 /// Adds each step to `story`. Returns false if the mistakes leave no intact quorum.
-fn play(site: &mut Site, settings: &Settings, story: &mut Vec<String>) -> Result<bool> {
+fn play(chain: &mut Chain, settings: &Settings, story: &mut Vec<String>) -> Result<bool> {
     // The plan has its own generator, because timing decides how many numbers a mistake draws.
-    let mut rng = site.rng.fork();
+    let mut rng = chain.rng.fork();
     let drawn = Vec::from_iter((0..rng.usize(2..=4)).map(|_| MISTAKES[rng.usize(..MISTAKES.len())]));
     for (name, mistake) in settings.mistakes.as_ref().unwrap_or(&drawn) {
-        let at = rng.usize(..site.machines.len());
+        let at = rng.usize(..chain.machines.len());
         story.push(format!("{name} m{}", at + 1));
-        if !mistake(site, at)? {
+        if !mistake(chain, at)? {
             story.pop();
         }
-        site.check_one_history()?;
+        chain.check_one_history()?;
     }
-    let Some(mut hosts) = site.check_quorum_serves()? else { return Ok(false) };
+    let Some(mut hosts) = chain.check_quorum_serves()? else { return Ok(false) };
 
     let (name, disaster) = settings.disaster.unwrap_or(DISASTERS[rng.usize(..DISASTERS.len())]);
     story.push(name.into());
     rng.shuffle(&mut hosts);
-    site.switch_to_balsa(&hosts)?;
-    site.write(hosts[0])?;
-    disaster(site, &hosts)?;
-    site.check_no_panic()?;
+    chain.switch_to_balsa(&hosts)?;
+    chain.write(hosts[0])?;
+    disaster(chain, &hosts)?;
+    chain.check_no_panic()?;
     Ok(true)
 }

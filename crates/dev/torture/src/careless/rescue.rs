@@ -5,7 +5,7 @@ use cluster::Member;
 use serde_json::Value;
 
 use super::backup;
-use super::site::{PREFIX, Site, patiently};
+use super::chain::{Chain, PREFIX, patiently};
 use crate::Result;
 
 /// The data that a rescue must keep.
@@ -18,32 +18,32 @@ pub struct BestCopy {
 
 impl BestCopy {
     /// Reads the data of a member, once the backup has all of it.
-    pub fn in_backup(site: &Site, at: usize) -> Result<BestCopy> {
-        let member = &site.cluster.members[at];
-        let pairs = read(site, member)?;
-        Ok(BestCopy { pairs, timeline: backup::await_upload(site, member)? })
+    pub fn in_backup(chain: &Chain, at: usize) -> Result<BestCopy> {
+        let member = &chain.cluster.members[at];
+        let pairs = read(chain, member)?;
+        Ok(BestCopy { pairs, timeline: backup::await_upload(chain, member)? })
     }
 
     /// Like [`BestCopy::in_backup`], with one more write, which the backup lacks until its next upload.
-    pub fn on_member(site: &mut Site, at: usize) -> Result<BestCopy> {
-        let timeline = backup::await_upload(site, &site.cluster.members[at])?;
-        site.write(at)?;
-        Ok(BestCopy { pairs: read(site, &site.cluster.members[at])?, timeline })
+    pub fn on_member(chain: &mut Chain, at: usize) -> Result<BestCopy> {
+        let timeline = backup::await_upload(chain, &chain.cluster.members[at])?;
+        chain.write(at)?;
+        Ok(BestCopy { pairs: read(chain, &chain.cluster.members[at])?, timeline })
     }
 
     /// Runs a command, answers its questions, and returns its output.
-    pub fn rescue(&self, site: &Site, command: &str) -> Result<String> {
-        match site.shell(&format!("echo y | {command}")) {
+    pub fn rescue(&self, chain: &Chain, command: &str) -> Result<String> {
+        match chain.shell(&format!("echo y | {command}")) {
             Err(error) if error.to_string().contains("with --timeline") => {
-                site.shell(&format!("echo y | {command} --timeline={}", self.timeline))
+                chain.shell(&format!("echo y | {command} --timeline={}", self.timeline))
             }
             result => result,
         }
     }
 
     /// Fails unless `member` serves all the data.
-    pub fn check_kept(&self, site: &Site, member: &Member, after: &str) -> Result {
-        let found = read(site, member).map_err(|error| format!("after {after}: {error}"))?;
+    pub fn check_kept(&self, chain: &Chain, member: &Member, after: &str) -> Result {
+        let found = read(chain, member).map_err(|error| format!("after {after}: {error}"))?;
         match self.pairs.difference(&found).count() {
             0 => Ok(()),
             lost => {
@@ -55,10 +55,10 @@ impl BestCopy {
     }
 }
 
-fn read(site: &Site, member: &Member) -> Result<BTreeSet<(String, String)>> {
+fn read(chain: &Chain, member: &Member) -> Result<BTreeSet<(String, String)>> {
     let mut pairs = BTreeSet::new();
     for prefix in [PREFIX, cluster::lived::PREFIX] {
-        let output = site.until_on(member, &format!("get --prefix {prefix} -w json"))?;
+        let output = chain.until_on(member, &format!("get --prefix {prefix} -w json"))?;
         // Warnings about retries may follow.
         let response: Value = serde_json::from_str(output.lines().next().unwrap_or_default())?;
         let kvs = response["kvs"].as_array().into_iter().flatten();
@@ -68,44 +68,44 @@ fn read(site: &Site, member: &Member) -> Result<BTreeSet<(String, String)>> {
 }
 
 /// Recovers a cluster without a quorum as `diagnostic` says. Returns the output of `recover`.
-pub fn recover(site: &mut Site, best: &BestCopy) -> Result<String> {
+pub fn recover(chain: &mut Chain, best: &BestCopy) -> Result<String> {
     let (command, name) = patiently(|| {
-        let advice = site.diagnose()?;
+        let advice = chain.diagnose()?;
         let command = between(&advice, "stop all members, run `", "`")?;
         Ok((command, between(&advice, "` on the machine of ", ",")?))
     })?;
-    let chosen = site.cluster.members.iter().position(|member| member.name == name);
+    let chosen = chain.cluster.members.iter().position(|member| member.name == name);
     let at = chosen.ok_or_else(|| format!("diagnostic names the unknown member {name}"))?;
 
-    for survivor in site.running() {
-        site.cluster.members[survivor].stop()?;
+    for survivor in chain.running() {
+        chain.cluster.members[survivor].stop()?;
     }
-    let output = best.rescue(site, &command)?;
-    site.cluster.spawn(at)?;
-    best.check_kept(site, &site.cluster.members[at], "recover")?;
+    let output = best.rescue(chain, &command)?;
+    chain.cluster.spawn(at)?;
+    best.check_kept(chain, &chain.cluster.members[at], "recover")?;
     Ok(output)
 }
 
 /// Puts the old files of a stopped member back, as the `output` of `recover` says.
-pub fn undo(site: &Site, output: &str) -> Result {
+pub fn undo(chain: &Chain, output: &str) -> Result {
     if let Ok(old_log) = between(output, "The old log is in ", ". ") {
         let wal_dir = between(output, "replace the files in ", " with those")?;
-        site.shell(&format!("find '{wal_dir}' -type f -delete && mv '{old_log}'/* '{wal_dir}'"))?;
+        chain.shell(&format!("find '{wal_dir}' -type f -delete && mv '{old_log}'/* '{wal_dir}'"))?;
     }
     let kept = between(output, "stop the member, and put ", " in the place of ")?;
     let place = between(output, " in the place of ", ".\n")?;
-    site.shell(&format!("rm -r '{place}' && mv '{kept}' '{place}'")).map(drop)
+    chain.shell(&format!("rm -r '{place}' && mv '{kept}' '{place}'")).map(drop)
 }
 
 /// Starts a member that cannot serve, and returns the command of `tool` that its log recommends. Kills the member.
-pub fn logged_command(site: &mut Site, at: usize, tool: &str) -> Result<String> {
-    let log = site.cluster.members[at].log.clone();
+pub fn logged_command(chain: &mut Chain, at: usize, tool: &str) -> Result<String> {
+    let log = chain.cluster.members[at].log.clone();
     let old_bytes = std::fs::read(&log)?.len();
-    site.cluster.spawn(at)?;
+    chain.cluster.spawn(at)?;
     let arguments = patiently(|| {
         between(&String::from_utf8_lossy(&std::fs::read(&log)?[old_bytes..]), &format!("run '{tool} "), "'")
     })?;
-    site.cluster.members[at].kill();
+    chain.cluster.members[at].kill();
     Ok(format!("{tool} {arguments}"))
 }
 

@@ -1,11 +1,11 @@
 //! The incidents after which the cluster does not start again (docs/recovery.md).
 use cluster::lived::Trait;
 
-use super::site::Shell;
+use super::kubernetes::Shell;
 use crate::Result;
 
 fn restart(shell: &Shell<'_>, members: std::ops::Range<usize>) -> Result {
-    let mut cluster = shell.site.cluster.lock();
+    let mut cluster = shell.kubernetes.cluster.lock();
     cluster.members.iter_mut().for_each(cluster::Member::kill);
     members.into_iter().try_for_each(|at| start(&mut cluster, at))
 }
@@ -27,11 +27,11 @@ pub fn expired_certificates(shell: &Shell<'_>) -> Result {
     restart(shell, 0..3)?;
     let found = diagnose(shell, "peer certificates are expired");
     shell.run("renew_peer_certificates")?;
-    found.and(shell.site.restart_control_plane())
+    found.and(shell.kubernetes.restart_control_plane())
 }
 
 pub fn new_addresses(shell: &Shell<'_>) -> Result {
-    for member in &mut shell.site.cluster.lock().members {
+    for member in &mut shell.kubernetes.cluster.lock().members {
         member.ports.peer = cluster::free_port();
         member.peer_port = member.ports.peer;
         member.initial_cluster = None;
@@ -39,7 +39,7 @@ pub fn new_addresses(shell: &Shell<'_>) -> Result {
     restart(shell, 0..3)?;
     diagnose(shell, "restart all members with --update-peer-urls. No data")?;
     shell
-        .site
+        .kubernetes
         .cluster
         .lock()
         .members
@@ -47,12 +47,12 @@ pub fn new_addresses(shell: &Shell<'_>) -> Result {
         .for_each(|member| member.flags.push("--update-peer-urls".into()));
     restart(shell, 0..3)?;
     for at in 0..3 {
-        let url = shell.site.cluster.lock().members[at].peer_url();
+        let url = shell.kubernetes.cluster.lock().members[at].peer_url();
         shell.until(&format!("etcdctl member list | grep -F {url}"))?;
     }
-    shell.site.cluster.lock().members.iter_mut().for_each(|member| drop(member.flags.pop()));
+    shell.kubernetes.cluster.lock().members.iter_mut().for_each(|member| drop(member.flags.pop()));
     restart(shell, 0..3)?;
-    shell.site.restart_control_plane()
+    shell.kubernetes.restart_control_plane()
 }
 
 pub fn lost_quorum(shell: &Shell<'_>) -> Result {
@@ -75,7 +75,7 @@ pub fn damaged_last_member(shell: &Shell<'_>) -> Result {
     shell
         .run("mkdir $ns.old; find m1 -mindepth 1 -maxdepth 1 ! -name lost+found -exec mv -t $ns.old {} +")?;
     let mut salvage = String::from("etcdutl salvage $ns.old --data-dir m1");
-    let wal_dir = shell.site.cluster.lock().members[0].wal_dir.clone();
+    let wal_dir = shell.kubernetes.cluster.lock().members[0].wal_dir.clone();
     if let Some(dir) = wal_dir {
         shell.run(&format!("mv {} $ns.old/member/wal", dir.display()))?;
         salvage += &format!(" --wal-dir {}", dir.display());
@@ -88,14 +88,14 @@ pub fn damaged_last_member(shell: &Shell<'_>) -> Result {
 fn grow(shell: &Shell<'_>) -> Result {
     restart(shell, 0..1)?;
     for at in 1..3 {
-        let (name, url) = (format!("m{}", at + 1), shell.site.cluster.lock().members[at].peer_url());
-        shell.site.cluster.lock().members[at].erase()?;
+        let (name, url) = (format!("m{}", at + 1), shell.kubernetes.cluster.lock().members[at].peer_url());
+        shell.kubernetes.cluster.lock().members[at].erase()?;
         let added = shell.until(&format!("etcdctl member add {name} --learner --peer-urls={url}"))?;
         let initial = added
             .lines()
             .find_map(|line| line.strip_prefix("ETCD_INITIAL_CLUSTER="))
             .ok_or("no settings were printed")?;
-        let mut cluster = shell.site.cluster.lock();
+        let mut cluster = shell.kubernetes.cluster.lock();
         cluster.members[at].initial_cluster = Some(initial.trim_matches('"').into());
         cluster.members[at].joins = true;
         cluster.spawn(at)?;
@@ -105,6 +105,6 @@ fn grow(shell: &Shell<'_>) -> Result {
             added.split_whitespace().nth(1).unwrap_or_default()
         ))?;
     }
-    shell.site.restart_control_plane()?;
+    shell.kubernetes.restart_control_plane()?;
     shell.until("is_whole").map(drop)
 }

@@ -1,5 +1,5 @@
 //! The incidents of a drill. Each causes its accident, follows the printed advice, and checks that nothing is lost.
-use super::site::Shell;
+use super::kubernetes::Shell;
 use super::{bystanders, disasters};
 use crate::Result;
 
@@ -115,8 +115,8 @@ fn lost_share(shell: &Shell<'_>) -> Result {
 
 fn rolling_restart(shell: &Shell<'_>) -> Result {
     (0..3).try_for_each(|at| {
-        shell.site.cluster.lock().members[at].stop()?;
-        disasters::start(&mut shell.site.cluster.lock(), at)?;
+        shell.kubernetes.cluster.lock().members[at].stop()?;
+        disasters::start(&mut shell.kubernetes.cluster.lock(), at)?;
         shell.until("sleep 5; etcdctl endpoint health").map(drop)
     })
 }
@@ -125,8 +125,8 @@ fn retired_key(shell: &Shell<'_>) -> Result {
     shell.run(
         "deploy Delete; revision > $ns.revision; kubectl -n $ns delete secret db; encrypt_with second first",
     )?;
-    shell.site.restart_control_plane()?;
+    shell.kubernetes.restart_control_plane()?;
     shell.run("kubectl get secrets -A -o json | kubectl replace -f -; encrypt_with second")?;
     shell.run("etcdctl revert --kubernetes-namespace=$ns --rev=$(cat $ns.revision) $backup -y | grep -e --old-encodings")?;
-    shell.site.restart_control_plane()
+    shell.kubernetes.restart_control_plane()
 }

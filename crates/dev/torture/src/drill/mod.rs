@@ -2,12 +2,12 @@
 mod bystanders;
 mod disasters;
 mod incidents;
-mod site;
+mod kubernetes;
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use self::incidents::{INCIDENTS, Incident, PAIRS};
-use self::site::Site;
+use self::kubernetes::Kubernetes;
 use crate::options::Options;
 use crate::{Result, VIOLATION, sandbox};
 
@@ -35,29 +35,29 @@ pub fn run(options: &Options, acts: &[String]) -> Result<bool> {
             _ => Err("the drill could not run; see the message above".into()),
         };
     }
-    let (site, mut failed) = (Site::start(options)?, Vec::new());
+    let (kubernetes, mut failed) = (Kubernetes::start(options)?, Vec::new());
     for (number, (name, act)) in names.iter().zip(acts).enumerate() {
-        let problems = stage(&site, &act, number);
+        let problems = stage(&kubernetes, &act, number);
         println!("{name}: {}", if problems.is_empty() { "passed".into() } else { problems.join("\n  ") });
         failed.extend((!problems.is_empty()).then_some(name));
     }
-    site.verify_backup()?;
+    kubernetes.verify_backup()?;
     println!(
         "passed: {} of {}; logs and transcripts: {}",
         names.len() - failed.len(),
         names.len(),
-        site.out.display()
+        kubernetes.out.display()
     );
     Ok(failed.is_empty())
 }
 
 /// Returns what went wrong for the operator, or for those who had nothing to do with the incidents.
-fn stage(site: &Site, act: &[&Incident], number: usize) -> Vec<String> {
+fn stage(kubernetes: &Kubernetes, act: &[&Incident], number: usize) -> Vec<String> {
     let is_done = AtomicBool::new(act.iter().any(|incident| incident.is_outage));
     let mut results = std::thread::scope(|scope| {
         let watching = scope.spawn(|| bystanders::work_until(&is_done));
         let running = Vec::from_iter(act.iter().map(|incident| {
-            scope.spawn(move || (incident.stage)(&site.shell(&format!("{}-{number}", incident.name))))
+            scope.spawn(move || (incident.stage)(&kubernetes.shell(&format!("{}-{number}", incident.name))))
         }));
         let mut results = Vec::from_iter(running.into_iter().map(|thread| thread.join()));
         is_done.store(true, Relaxed);
@@ -66,7 +66,7 @@ fn stage(site: &Site, act: &[&Incident], number: usize) -> Vec<String> {
             results.into_iter().map(|result| result.unwrap_or(Err("a thread has panicked".into()))),
         )
     });
-    results.push(site.check());
-    results.push(site.check_exits(act.iter().any(|incident| incident.is_outage)));
+    results.push(kubernetes.check());
+    results.push(kubernetes.check_exits(act.iter().any(|incident| incident.is_outage)));
     results.into_iter().filter_map(Result::err).map(|error| error.to_string()).collect()
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use client::Client;
 use proto::etcdserverpb::StatusRequest;
 
-use super::site::{NAMES, Site};
+use super::members::{Members, NAMES};
 use crate::Result;
 use crate::sandbox::DIR;
 
@@ -33,10 +33,10 @@ const DATABASE: Measure = Measure { name: "bytes of database", percent: 25, amou
 pub struct Growth(BTreeMap<(&'static str, Measure), Vec<u64>>);
 
 impl Growth {
-    pub async fn sample(&mut self, site: &Site, clients: &[Client]) -> Result {
+    pub async fn sample(&mut self, members: &Members, clients: &[Client]) -> Result {
         let mut add = |owner, measure, value| self.0.entry((owner, measure)).or_default().push(value);
         let mut memory_kilobytes = 0;
-        for ((name, member), client) in NAMES.into_iter().zip(&site.members).zip(clients) {
+        for ((name, member), client) in NAMES.into_iter().zip(&members.processes).zip(clients) {
             let status = std::fs::read_to_string(format!("/proc/{}/status", member.id()))?;
             let field = |field: &str| {
                 let value = status.lines().find_map(|line| {

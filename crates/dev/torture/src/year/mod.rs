@@ -2,7 +2,7 @@
 mod churn;
 mod clock;
 mod growth;
-mod site;
+mod members;
 
 use std::path::Path;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use proto::etcdserverpb::{MoveLeaderRequest, StatusRequest, StatusResponse};
 
 use self::churn::{Churn, PUTS_PER_DAY};
 use self::growth::Growth;
-use self::site::{Site, Start};
+use self::members::{Members, Start};
 use crate::options::Options;
 use crate::{Result, VIOLATION, round, sandbox};
 
@@ -55,16 +55,16 @@ pub fn run(options: &Options) -> Result<bool> {
 }
 
 async fn live(etcd: &Path, out: &Path) -> Result {
-    let site = Site::start(etcd, out, &START)?;
-    let clients = site.connect()?;
+    let members = Members::start(etcd, out, &START)?;
+    let clients = members.connect()?;
     let first = status(&clients[0]).await?;
     let churn = Churn::start(&clients[0]).await?;
-    let mut year = Year { site, clients, churn, growth: Growth::default(), term: first.raft_term };
+    let mut year = Year { members, clients, churn, growth: Growth::default(), term: first.raft_term };
     for day in 1..=DAYS {
         year.live_day(day).await.map_err(|problem| format!("day {day}: {problem}"))?;
     }
 
-    let last = status(&year.site.connect()?[0]).await?;
+    let last = status(&year.members.connect()?[0]).await?;
     for ((name, first), (_, last)) in counters(&first).into_iter().zip(counters(&last)) {
         println!("{name}: from {first} to {last}");
         if !(first..last).contains(&BOUNDARY) {
@@ -79,7 +79,7 @@ async fn live(etcd: &Path, out: &Path) -> Result {
 }
 
 struct Year {
-    site: Site,
+    members: Members,
     clients: Vec<Client>,
     churn: Churn,
     growth: Growth,
@@ -98,8 +98,8 @@ impl Year {
 
         if day.is_multiple_of(30) {
             // This renews the certificates in their last 30 days.
-            self.site.shell("etcdutl init pki")?;
-            self.clients = self.site.connect()?;
+            self.members.shell("etcdutl init pki")?;
+            self.clients = self.members.connect()?;
             self.move_leader().await?;
             println!("day {day}");
         }
@@ -107,10 +107,10 @@ impl Year {
             // Uploads are ten seconds apart.
             clock::step(60)?;
             std::thread::sleep(4 * MORNING);
-            self.site.check_backup(churn::PLAIN)?;
+            self.members.check_backup(churn::PLAIN)?;
         }
         std::thread::sleep(EVENING);
-        self.growth.sample(&self.site, &self.clients).await
+        self.growth.sample(&self.members, &self.clients).await
     }
 
     async fn move_leader(&self) -> Result {

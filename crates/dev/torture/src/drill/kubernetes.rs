@@ -15,7 +15,7 @@ use crate::{Result, machines, round};
 const FUNCTIONS: &str = include_str!("functions.sh");
 const PATIENCE: Duration = Duration::from_secs(150);
 
-pub struct Site {
+pub struct Kubernetes {
     pub cluster: Mutex<Cluster>,
     pub out: PathBuf,
     bin: PathBuf,
@@ -24,12 +24,12 @@ pub struct Site {
 
 /// Runs the commands of one incident in `sh`, and keeps a transcript. `$ns` is a namespace of its own.
 pub struct Shell<'a> {
-    pub site: &'a Site,
+    pub kubernetes: &'a Kubernetes,
     pub name: String,
 }
 
-impl Site {
-    pub fn start(options: &Options) -> Result<Site> {
+impl Kubernetes {
+    pub fn start(options: &Options) -> Result<Kubernetes> {
         sandbox::mount()?;
         let (etcd, lived) = (&options.programs[0].path, options.lived());
         let out = round::create_out_dir(options)?;
@@ -42,23 +42,23 @@ impl Site {
         let setup = Setup { flags, ..Setup::lived(etcd, &lived, Path::new(DIR)) };
         let cluster = machines::without_disk_faults(setup, &out)?;
 
-        let site = Site {
+        let kubernetes = Kubernetes {
             cluster: cluster.into(),
             out,
             bin: etcd.with_file_name(""),
             control_plane: Mutex::default(),
         };
-        let shell = site.shell("bystander");
+        let shell = kubernetes.shell("bystander");
         shell.run("prepare")?;
-        site.cluster.lock().give_to_members(&Path::new(DIR).join("backup.key"))?;
-        site.cluster.lock().start_all()?;
-        site.restart_control_plane()?;
+        kubernetes.cluster.lock().give_to_members(&Path::new(DIR).join("backup.key"))?;
+        kubernetes.cluster.lock().start_all()?;
+        kubernetes.restart_control_plane()?;
         shell.run("deploy Delete; inventory > $ns.before")?;
-        Ok(site)
+        Ok(kubernetes)
     }
 
     pub fn shell(&self, name: &str) -> Shell<'_> {
-        Shell { site: self, name: name.into() }
+        Shell { kubernetes: self, name: name.into() }
     }
 
     pub fn restart_control_plane(&self) -> Result {
@@ -120,9 +120,9 @@ impl Shell<'_> {
         command
             .args(["-ec", "eval \"$FUNCTIONS\"; eval \"$0\"", script])
             .current_dir(DIR)
-            .env("BIN", &self.site.bin);
+            .env("BIN", &self.kubernetes.bin);
         command.envs([("FUNCTIONS", FUNCTIONS), ("ns", &self.name)]);
-        command.envs(self.site.cluster.lock().client_variables());
+        command.envs(self.kubernetes.cluster.lock().client_variables());
         command
     }
 
@@ -131,7 +131,7 @@ impl Shell<'_> {
         let mut transcript = File::options()
             .append(true)
             .create(true)
-            .open(self.site.out.join(&self.name).with_extension("txt"))?;
+            .open(self.kubernetes.out.join(&self.name).with_extension("txt"))?;
         writeln!(
             transcript,
             "$ {script}\n{}",

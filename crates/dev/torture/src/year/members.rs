@@ -26,35 +26,38 @@ pub struct Start {
     pub term: u64,
 }
 
-pub struct Site {
+pub struct Members {
     etcd: PathBuf,
     out: PathBuf,
-    pub members: Vec<Child>,
+    pub processes: Vec<Child>,
 }
 
-impl Site {
+impl Members {
     /// Restores the members from the snapshot of an empty one, because only a restore can raise the revision.
-    pub fn start(etcd: &Path, out: &Path, start: &Start) -> Result<Site> {
+    pub fn start(etcd: &Path, out: &Path, start: &Start) -> Result<Members> {
         sandbox::mount()?;
         sandbox::run("ip link set lo up")?;
-        let mut site = Site { etcd: etcd.into(), out: out.into(), members: Vec::new() };
-        site.shell(&format!(
+        let mut members = Members { etcd: etcd.into(), out: out.into(), processes: Vec::new() };
+        members.shell(&format!(
             "mkdir backup && etcdutl init pki m1=127.0.0.1 m2=127.0.0.2 m3=127.0.0.3 --backup-url=file://{DIR}/backup"
         ))?;
-        site.with_spare(|| site.shell(&format!("etcdctl --endpoints={SPARE_URL} snapshot save empty.db")))?;
+        members.with_spare(|| {
+            members.shell(&format!("etcdctl --endpoints={SPARE_URL} snapshot save empty.db"))
+        })?;
         for name in NAMES {
-            site.shell(&format!(
+            members.shell(&format!(
                 "sed 's,/etc/etcd,pki/{name},; s,/var/lib/etcd/,,' pki/{name}/etcd.conf.yml > {name}.yml"
             ))?;
-            site.shell(&format!(
+            members.shell(&format!(
                 "etcdutl snapshot restore empty.db --config-file={name}.yml --bump-revision={} --mark-compacted",
                 start.revision
             ))?;
             advance_log(&Path::new(DIR).join(name).join("member"), start)?;
-            site.members.push(site.spawn(name, &[format!("--config-file={name}.yml")])?);
+            members.processes.push(members.spawn(name, &[format!("--config-file={name}.yml")])?);
         }
-        site.shell(". pki/admin/env && etcdctl endpoint health --command-timeout=60s --dial-timeout=60s")?;
-        Ok(site)
+        members
+            .shell(". pki/admin/env && etcdctl endpoint health --command-timeout=60s --dial-timeout=60s")?;
+        Ok(members)
     }
 
     pub fn shell(&self, line: &str) -> Result<String> {

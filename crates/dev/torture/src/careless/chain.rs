@@ -19,7 +19,7 @@ pub const SNAPSHOT: &str = "/run/snapshot.db";
 const PAUSE: Duration = Duration::from_secs(5);
 const PATIENCE: Duration = Duration::from_secs(40);
 
-pub struct Site {
+pub struct Chain {
     pub cluster: Cluster,
     /// The history of which each machine has intact files.
     pub machines: Vec<Option<usize>>,
@@ -30,8 +30,8 @@ pub struct Site {
     pub out: PathBuf,
 }
 
-impl Site {
-    pub fn start(options: &Options) -> Result<Site> {
+impl Chain {
+    pub fn start(options: &Options) -> Result<Chain> {
         sandbox::mount()?;
         let (balsa, mut lived) = (options.programs[0].path.clone(), options.lived());
         lived.insert(Trait::Supervised);
@@ -42,17 +42,17 @@ impl Site {
 
         // The traits were drawn from the seed itself.
         let rng = fastrand::Rng::with_seed(!options.seed);
-        let mut site =
-            Site { cluster, machines: vec![Some(0); count], histories: Vec::new(), balsa, rng, out };
-        backup::configure(&mut site)?;
-        site.cluster.start_all()?;
-        site.begin_history(&["/careless/saved"]);
-        site.until(0, "put /careless/saved 1")?;
-        site.until(0, &format!("snapshot save {SNAPSHOT}"))?;
-        (0..count).try_for_each(|at| site.copy_disk(at, "image"))?;
-        site.cluster.start_all()?;
-        site.check_one_history()?;
-        Ok(site)
+        let mut chain =
+            Chain { cluster, machines: vec![Some(0); count], histories: Vec::new(), balsa, rng, out };
+        backup::configure(&mut chain)?;
+        chain.cluster.start_all()?;
+        chain.begin_history(&["/careless/saved"]);
+        chain.until(0, "put /careless/saved 1")?;
+        chain.until(0, &format!("snapshot save {SNAPSHOT}"))?;
+        (0..count).try_for_each(|at| chain.copy_disk(at, "image"))?;
+        chain.cluster.start_all()?;
+        chain.check_one_history()?;
+        Ok(chain)
     }
 
     pub fn all(&self) -> Vec<usize> {
@@ -141,7 +141,7 @@ impl Site {
     }
 
     /// Switches all other machines off for the time of `action`.
-    pub fn with_only(&mut self, hosts: &[usize], action: impl FnOnce(&mut Site) -> Result) -> Result {
+    pub fn with_only(&mut self, hosts: &[usize], action: impl FnOnce(&mut Chain) -> Result) -> Result {
         let running = self.running();
         self.keep_running(hosts)?;
         action(self)?;
