@@ -1,5 +1,6 @@
 //! `cargo xtask tidy`: checks project rules that the compiler and clippy do not cover. Also run as a test.
 mod features;
+mod layers;
 mod paths;
 mod test_programs;
 
@@ -9,302 +10,6 @@ use std::process::Command;
 
 use paths::{CodePath, Module};
 use proc_macro2::TokenStream;
-
-/// Crates of the workspace that each crate may depend on (ARCHITECTURE.md, "Crates").
-const DEPENDENCIES: &[(&str, &[&str])] = &[
-    ("proto", &[]),
-    ("raft", &[]),
-    ("node", &["raft"]),
-    ("link", &["raft"]),
-    ("disk", &[]),
-    ("wal", &["disk", "raft", "proto"]),
-    ("backend", &["disk"]),
-    ("mvcc", &["kubestore", "backend", "usage", "proto"]),
-    ("store", &["golang", "mvcc", "usage", "backend", "disk", "proto"]),
-    ("replica", &["bootstrap", "node", "store", "mvcc", "usage", "backend", "wal", "disk", "raft", "proto"]),
-    ("tls", &["nonblocking"]),
-    ("nonblocking", &[]),
-    ("audit", &[]),
-    ("usage", &["kubestore"]),
-    ("golang", &[]),
-    ("kubestore", &[]),
-    ("cli", &["golang"]),
-    ("terminal", &["cli", "golang"]),
-    ("bootstrap", &["golang", "store", "wal", "raft"]),
-    ("membership", &["disk", "golang", "bootstrap", "store", "wal"]),
-    ("lifecycle", &["bootstrap", "membership", "replica", "store"]),
-    ("restore", &["replica", "golang", "bootstrap", "store", "mvcc", "backend", "wal", "disk", "raft"]),
-    ("backup", &["replica", "store", "mvcc", "backend", "wal", "disk", "raft", "proto"]),
-    ("pitr", &["backup", "replica", "store", "mvcc", "backend", "wal", "disk", "raft"]),
-    ("objects", &["nonblocking", "backup", "disk", "http1", "tls"]),
-    ("logging", &["disk", "golang", "tls"]),
-    ("grpc", &["nonblocking", "golang", "http2", "logging", "proto", "tls"]),
-    ("introspect", &["grpc"]),
-    ("settings", &["golang", "bootstrap", "logging", "store", "tls"]),
-    (
-        "engine",
-        &[
-            "nonblocking",
-            "backend",
-            "disk",
-            "golang",
-            "grpc",
-            "http1",
-            "bootstrap",
-            "introspect",
-            "usage",
-            "logging",
-            "mvcc",
-            "link",
-            "node",
-            "proto",
-            "raft",
-            "replica",
-            "settings",
-            "store",
-            "tls",
-            "wal",
-        ],
-    ),
-    (
-        "service",
-        &[
-            "nonblocking",
-            "audit",
-            "backend",
-            "engine",
-            "golang",
-            "grpc",
-            "http2",
-            "bootstrap",
-            "introspect",
-            "usage",
-            "logging",
-            "mvcc",
-            "node",
-            "proto",
-            "raft",
-            "replica",
-            "settings",
-            "store",
-            "tls",
-            "wal",
-        ],
-    ),
-    (
-        "upkeep",
-        &[
-            "nonblocking",
-            "tls",
-            "membership",
-            "bootstrap",
-            "usage",
-            "backend",
-            "backup",
-            "disk",
-            "engine",
-            "golang",
-            "grpc",
-            "logging",
-            "mvcc",
-            "objects",
-            "proto",
-            "raft",
-            "replica",
-            "settings",
-            "store",
-            "wal",
-        ],
-    ),
-    (
-        "supervisor",
-        &[
-            "nonblocking",
-            "start",
-            "disk",
-            "lifecycle",
-            "engine",
-            "logging",
-            "replica",
-            "service",
-            "settings",
-            "tls",
-            "upkeep",
-        ],
-    ),
-    (
-        "start",
-        &[
-            "nonblocking",
-            "backend",
-            "client",
-            "disk",
-            "engine",
-            "golang",
-            "grpc",
-            "bootstrap",
-            "lifecycle",
-            "logging",
-            "membership",
-            "mvcc",
-            "objects",
-            "proto",
-            "raft",
-            "replica",
-            "settings",
-            "store",
-            "tls",
-            "upkeep",
-            "wal",
-        ],
-    ),
-    (
-        "proxy",
-        &["nonblocking", "cli", "client", "golang", "grpc", "http2", "introspect", "logging", "proto", "tls"],
-    ),
-    ("server", &["supervisor", "proxy", "cli", "logging", "disk", "golang", "bootstrap", "store", "tls"]),
-    ("balsa", &["supervisor", "client", "golang", "proto", "tls"]),
-    ("client", &["nonblocking", "http1", "tls", "proto"]),
-    ("http1", &[]),
-    ("http2", &[]),
-    ("kubernetes", &["kubestore", "golang"]),
-    (
-        "salvage",
-        &["replica", "wal", "store", "restore", "raft", "proto", "mvcc", "kubernetes", "disk", "backend"],
-    ),
-    ("diagnosis", &["client", "golang", "usage", "proto", "tls"]),
-    (
-        "bulk",
-        &["client", "golang", "kubernetes", "usage", "restore", "store", "mvcc", "backend", "disk", "proto"],
-    ),
-    (
-        "console",
-        &[
-            "client",
-            "diagnosis",
-            "golang",
-            "kubernetes",
-            "bulk",
-            "tls",
-            "store",
-            "mvcc",
-            "backend",
-            "disk",
-            "proto",
-        ],
-    ),
-    (
-        "etcdctl",
-        &[
-            "nonblocking",
-            "membership",
-            "usage",
-            "cli",
-            "golang",
-            "client",
-            "console",
-            "diagnosis",
-            "kubernetes",
-            "offline",
-            "bulk",
-            "terminal",
-            "tls",
-            "proto",
-        ],
-    ),
-    (
-        "offline",
-        &[
-            "nonblocking",
-            "cli",
-            "terminal",
-            "golang",
-            "bootstrap",
-            "restore",
-            "tls",
-            "store",
-            "mvcc",
-            "backend",
-            "disk",
-            "proto",
-            "membership",
-        ],
-    ),
-    (
-        "etcdutl",
-        &[
-            "pitr",
-            "nonblocking",
-            "salvage",
-            "tls",
-            "offline",
-            "cli",
-            "terminal",
-            "golang",
-            "kubernetes",
-            "restore",
-            "replica",
-            "audit",
-            "backup",
-            "objects",
-            "store",
-            "mvcc",
-            "backend",
-            "wal",
-            "disk",
-            "raft",
-            "proto",
-        ],
-    ),
-    ("features", &[]),
-    ("history", &[]),
-    ("search", &["node", "raft"]),
-    (
-        "sim",
-        &[
-            "pitr",
-            "lifecycle",
-            "membership",
-            "backup",
-            "history",
-            "replica",
-            "link",
-            "node",
-            "store",
-            "mvcc",
-            "backend",
-            "wal",
-            "disk",
-            "raft",
-            "proto",
-        ],
-    ),
-    (
-        "bench",
-        &[
-            "nonblocking",
-            "cli",
-            "terminal",
-            "client",
-            "cluster",
-            "golang",
-            "http2",
-            "tls",
-            "node",
-            "store",
-            "mvcc",
-            "backend",
-            "wal",
-            "disk",
-            "raft",
-            "proto",
-        ],
-    ),
-    ("cluster", &[]),
-    ("clock", &[]),
-    ("torture", &["backend", "cli", "client", "cluster", "disk", "history", "proto", "raft", "tls", "wal"]),
-    ("xtask", &["cluster"]),
-];
 
 /// Large dependencies that the server can get by accident, each with the remedy.
 const NOT_IN_SERVER: &[(&str, &str)] = &[
@@ -394,6 +99,7 @@ const CLOCKS: &[&str] = &[
     "http1",
     "objects",
     "diagnosis",
+    "benchmark",
     "bench",
     "cluster",
     "sim",
@@ -422,14 +128,26 @@ const FILES: &[&str] = &[
     "restore",
     "objects",
     "introspect",
+    "benchmark",
     "bench",
     "cluster",
     "xtask",
 ];
 
 /// Crates that may end the process or change how it reacts to signals and panics. The others run within other programs.
-const PROGRAMS: &[&str] =
-    &["server", "cli", "terminal", "etcdctl", "etcdutl", "offline", "bench", "cluster", "sim", "xtask"];
+const PROGRAMS: &[&str] = &[
+    "server",
+    "cli",
+    "terminal",
+    "etcdctl",
+    "etcdutl",
+    "offline",
+    "benchmark",
+    "bench",
+    "cluster",
+    "sim",
+    "xtask",
+];
 
 /// Crates that the simulator runs in one thread.
 const SINGLE_THREADED: &[&str] = &["raft", "link", "node", "replica", "backup", "pitr", "lifecycle"];
@@ -474,7 +192,7 @@ pub fn run() -> Result<(), Box<dyn std::error::Error>> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..").canonicalize()?;
     let metadata = serde_json::from_str(&cargo(&root, &["metadata", "--format-version=1"])?)?;
     let mut found = Vec::new();
-    dependencies(&metadata, &mut found);
+    layers::check(&metadata, &mut found);
     licences(&metadata, &mut found);
     server_dependencies(&root, &mut found)?;
     features::check(&root, &mut found)?;
@@ -510,29 +228,6 @@ fn cargo(root: &Path, arguments: &[&str]) -> Result<String, Box<dyn std::error::
         return Err(String::from_utf8_lossy(&output.stderr).into());
     }
     Ok(String::from_utf8(output.stdout)?)
-}
-
-/// Checks the dependencies between crates. Dev-dependencies are not restricted.
-fn dependencies(metadata: &serde_json::Value, found: &mut Vec<String>) {
-    let allowed: BTreeMap<&str, &[&str]> = DEPENDENCIES.iter().copied().collect();
-    for package in metadata["packages"].as_array().into_iter().flatten() {
-        let name = package["name"].as_str().unwrap_or_default();
-        let Some(krate) = name.strip_prefix("balsa-").or((name == "balsa").then_some(name)) else { continue };
-        if krate == "fuzz" {
-            continue;
-        }
-        let Some(allowed_targets) = allowed.get(krate) else {
-            found.push(format!("{krate}: missing in the table of dependencies in xtask/src/tidy.rs"));
-            continue;
-        };
-        for dependency in package["dependencies"].as_array().into_iter().flatten() {
-            let target = dependency["name"].as_str().and_then(|n| n.strip_prefix("balsa-"));
-            let is_normal = dependency["kind"].is_null();
-            if let Some(target) = target.filter(|t| is_normal && !allowed_targets.contains(t)) {
-                found.push(format!("{krate}: dependency on {target} is not allowed"));
-            }
-        }
-    }
 }
 
 /// Checks that the server compiles none of [`NOT_IN_SERVER`].
@@ -648,11 +343,11 @@ fn source(name: &str, text: &str, found: &mut Vec<String>) -> Vec<CodePath> {
             {
                 report(
                     path,
-                    "this panics if no thread can be started; use system::blocking or thread::Builder",
+                    "this panics if no thread can be started; use nonblocking::blocking or thread::Builder",
                 );
             }
             if krate != "nonblocking" && (has("ToSocketAddrs") || has("lookup_host")) {
-                report(path, "names must be resolved with system::net");
+                report(path, "names must be resolved with nonblocking::net");
             }
         }
         if !UNSAFE.contains(&name) && has("unsafe") {
