@@ -3,11 +3,12 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use benchmark::encryption::Encryption;
+use benchmark::wire::Target;
 use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair};
 use tls::ClientFiles;
 
 use crate::Result;
-use crate::encryption::Encryption;
 
 /// Set once, before the first server starts, because every scenario opens its own connections.
 static TLS: OnceLock<Tls> = OnceLock::new();
@@ -30,9 +31,6 @@ const FILES: [(&str, &str); 6] = [
 ];
 
 /// Creates a CA (`ca.crt`) and a certificate for local servers and clients (`tls.crt`, `tls.key`) in `dir`.
-///
-/// # Errors
-/// The files cannot be created.
 pub fn create(dir: &Path) -> Result<()> {
     let ca_key = KeyPair::generate()?;
     let mut ca = CertificateParams::new(Vec::new())?;
@@ -73,6 +71,7 @@ pub fn prepare(dir: &Path) -> Result<()> {
 /// Sets whether new servers and connections use TLS.
 pub fn set_enabled(is_enabled: bool) {
     IS_ENABLED.store(is_enabled, Ordering::Relaxed);
+    Target::set_local_encryption(client().cloned());
 }
 
 fn enabled() -> Option<&'static Tls> {

@@ -2,8 +2,9 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use benchmark::report::Figure;
+
 use crate::Result;
-use crate::report::Figure;
 
 pub const BYTES: &str = "written to the device, kB per put";
 pub const FLUSHES: &str = "flushes of the device per put";

@@ -4,6 +4,9 @@ use std::path::{Path, PathBuf};
 use std::sync::MutexGuard;
 use std::time::Duration;
 
+use benchmark::encryption::Protocol;
+use benchmark::request;
+use benchmark::wire::{Client, Socket};
 use cluster::http::Request;
 use cluster::{Cluster, Ports, Process, Setup, process};
 use nix::sys::signal::{Signal, kill};
@@ -14,9 +17,7 @@ use proto::etcdserverpb::{
     StatusResponse,
 };
 
-use crate::encryption::Protocol;
-use crate::wire::{Client, Socket};
-use crate::{Result, certificates, files, request};
+use crate::{Result, certificates, files};
 
 const QUOTA: &str = "--quota-backend-bytes=8589934592";
 const START_MAX: Duration = Duration::from_secs(120);

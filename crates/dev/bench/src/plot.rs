@@ -1,9 +1,11 @@
 //! Plots of a report as SVG: ratios between the servers, and latencies.
 use std::path::Path;
 
-use crate::chart::{Marks, Row};
-use crate::report::{Report, format_number};
-use crate::{Result, chart};
+use benchmark::chart;
+use benchmark::chart::{Marks, Row};
+use benchmark::report::{Report, format_number};
+
+use crate::Result;
 
 /// Rows of the first plot: scenario, figure, label.
 #[rustfmt::skip]
@@ -131,8 +133,8 @@ fn chart(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::{Figure, Sample};
     use crate::scenario::SCENARIOS;
+    use benchmark::report::{Figure, Sample};
 
     #[test]
     fn plots_omit_missing_results() {

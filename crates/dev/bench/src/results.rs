@@ -1,6 +1,8 @@
 //! What `--results` measures and prints: the table of docs/performance.md.
+
+use benchmark::report::Report;
+
 use crate::device;
-use crate::report::Report;
 use crate::scenario::CPU_MICROS;
 
 const RATE: &str = "operations per second";

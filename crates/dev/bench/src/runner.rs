@@ -2,15 +2,15 @@
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use crate::load::Failures;
+use benchmark::load::Failures;
+use benchmark::paired;
+use benchmark::report::{FLOOR, Figure, Report, Sample, format_number};
+use benchmark::run_info::RunInfo;
+
 use crate::member::Program;
 use crate::options::{Options, USAGE};
-use crate::report::{FLOOR, Figure, Report, Sample, format_number};
-use crate::run_info::RunInfo;
 use crate::scenario::{Env, SCENARIOS, STAGES, Scenario};
-use crate::{
-    Result, calls, certificates, floor, instructions, paired, plot, profile, reference, results, scenario,
-};
+use crate::{Result, calls, certificates, floor, instructions, plot, profile, reference, results, scenario};
 
 /// Runs the program with its command line.
 pub fn main() -> ExitCode {

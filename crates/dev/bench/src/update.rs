@@ -11,6 +11,7 @@
 
 use std::path::{Path, PathBuf};
 
+use benchmark::wire::Client;
 use proto::etcdserverpb::MoveLeaderRequest;
 
 use crate::baseline::BaselineFile;
@@ -18,7 +19,6 @@ use crate::calls::load::Load;
 use crate::instructions::{self, server};
 use crate::member::{Member, Program};
 use crate::options::Options;
-use crate::wire::Client;
 use crate::{Result, certificates, reference};
 
 const MEMBERS: usize = 3;

@@ -133,7 +133,7 @@ impl Pgo {
     }
 
     fn build_bench(&self) -> Result<PathBuf> {
-        execute(cargo().args(["build", "--release", "--package=balsa-bench", "--bin=balsa-bench"]))?;
+        execute(cargo().args(["build", "--release", "--package=balsa-bench"]))?;
         Ok(self.target.join("release/balsa-bench"))
     }
 

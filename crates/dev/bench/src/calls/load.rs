@@ -4,13 +4,14 @@
 //! a watch event on every member, and every eighth is followed by a get.
 use std::time::{Duration, Instant};
 
+use benchmark::kubernetes::calls;
+use benchmark::request;
+use benchmark::wire::{Client, Event, FlowControl, Target};
 use bytes::Bytes;
 use prost::Message;
 use proto::etcdserverpb::RangeRequest;
 
-use crate::kubernetes::calls;
-use crate::wire::{Client, Event, FlowControl, Target};
-use crate::{Result, request};
+use crate::Result;
 
 /// Time between writes. It does not divide the heartbeat interval, so that writes meet heartbeats in all phases.
 const INTERVAL: Duration = Duration::from_millis(21);

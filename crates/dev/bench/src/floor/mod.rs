@@ -5,13 +5,13 @@ mod replica;
 
 use std::time::{Duration, Instant};
 
+use benchmark::load::histogram;
+use benchmark::open_loop::until;
+use benchmark::report::Figure;
 use log::Log;
 use replica::{Link, Message, Replica};
 
-use crate::load::histogram;
-use crate::open_loop::until;
 use crate::options::Options;
-use crate::report::Figure;
 use crate::scenario::cluster::{LARGE_CLIENTS, LARGE_PUTS, LARGE_VALUE_BYTES};
 use crate::scenario::pods::{JOIN_GIGABYTES, JOIN_SECONDS};
 use crate::scenario::{CPU_MICROS, micros, quantile_ms, settle};

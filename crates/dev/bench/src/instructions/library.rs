@@ -1,12 +1,13 @@
 //! The library paths. Each repeats an operation deterministically on one thread.
 use std::hint::black_box;
 use std::io::IoSlice;
-use std::path::Path;
 use std::sync::Arc;
 
-use backend::Backend;
+use benchmark::request::{self, NumberedKeys};
+use benchmark::storage::{apply_entry, open_store};
+use benchmark::wire::{frame, hpack};
 use bytes::{BufMut, Bytes, BytesMut};
-use disk::{Disk, OsDisk};
+use disk::OsDisk;
 use http2::{Connection, Event, Limits};
 use mvcc::watch::{Kind, StreamId, WatchHub, WatchSpec};
 use mvcc::{EventBatch, EventKind, RangeQuery};
@@ -14,12 +15,9 @@ use node::{Config, Input, Node, Proposal, RestoredState};
 use prost::Message;
 use proto::etcdserverpb::{InternalRaftRequest, RequestHeader};
 use raft::{ConfChange, ConfChangeKind, Entry, EntryKind, HardState, Index, MemberId, Term};
-use store::Store;
 use wal::{Wal, codec};
 
 use crate::Result;
-use crate::request::{self, NumberedKeys};
-use crate::wire::{frame, hpack};
 
 const KEYS: NumberedKeys = NumberedKeys { prefix: "count", bytes: 24 };
 const KEY_COUNT: u64 = 1_000;
@@ -51,23 +49,6 @@ fn puts() -> Vec<Bytes> {
 /// Returns the nth element, wrapping around at the end.
 fn nth_wrapping<T>(items: &[T], nth: u64) -> &T {
     &items[(nth % items.len() as u64) as usize]
-}
-
-/// Creates the store of a member.
-pub fn open_store(dir: &Path) -> Result<Store> {
-    let disk: Arc<dyn Disk> = Arc::new(OsDisk);
-    let backend = Backend::open(disk, &dir.join("db"), backend::Options::default())?;
-    let options = store::Options { member_id: MEMBER.0, cluster_id: CLUSTER, ..store::Options::default() };
-    Ok(Store::open(backend, options)?)
-}
-
-/// Applies an entry of the log.
-pub fn apply_entry(store: &mut Store, index: u64, data: &Bytes) -> Result<store::Outcome> {
-    let outcome = store.apply(store::Entry { index, term: 1, data }, |_| true);
-    match &outcome.result {
-        Ok(_) => Ok(outcome),
-        Err(error) => Err(format!("entry {index}: {error}").into()),
-    }
 }
 
 pub fn apply(times: u64) -> Result<()> {

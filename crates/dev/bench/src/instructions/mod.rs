@@ -4,7 +4,7 @@
 //! Library paths run in this program on one thread, and their counts are exact. Server paths run in the release binary
 //! with one client. Their counts include periodic work of the server, so the minimum of three runs is used.
 
-pub mod library;
+mod library;
 pub mod server;
 
 use std::ffi::OsString;

@@ -1,13 +1,14 @@
 //! The server paths: the release binary under callgrind, with one client.
 use std::path::Path;
 
+use benchmark::load::ClosedLoop;
+use benchmark::request::{self, NumberedKeys};
+use benchmark::watch_client::WatchClient;
+
 use super::{callgrind, scratch, total};
 use crate::Result;
-use crate::load::ClosedLoop;
 use crate::member::{Member, Program};
-use crate::request::{self, NumberedKeys};
 use crate::scenario::kv::one_client;
-use crate::watch_client::WatchClient;
 
 pub struct ServerPath {
     pub name: &'static str,

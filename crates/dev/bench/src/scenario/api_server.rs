@@ -3,14 +3,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use benchmark::encryption::{Encryption, Protocol};
+use benchmark::load::histogram;
+use benchmark::report::Figure;
+use benchmark::wire::{Socket, Target};
 use cluster::http::Request;
 use cluster::{Process, free_port, process};
 
 use super::{Env, quantile_ms};
-use crate::encryption::{Encryption, Protocol};
-use crate::load::histogram;
-use crate::report::Figure;
-use crate::wire::{Socket, Target};
 use crate::{Result, certificates};
 
 const PROGRAM: &str = "kube-apiserver";

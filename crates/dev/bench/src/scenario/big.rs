@@ -1,11 +1,11 @@
 //! A data file of more than 2 GB: two versions of a million keys of 1 KB.
+use benchmark::load::{ClosedLoop, LoadSpec};
+use benchmark::request::{self, NumberedKeys};
 use proto::etcdserverpb::TxnRequest;
 
 use super::Env;
 use super::kv::many_clients;
 use crate::Result;
-use crate::load::{ClosedLoop, LoadSpec};
-use crate::request::{self, NumberedKeys};
 
 pub const KEYS: NumberedKeys = NumberedKeys { prefix: "big", bytes: 32 };
 pub const VALUE_BYTES: usize = 1024;

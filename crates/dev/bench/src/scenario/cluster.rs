@@ -1,15 +1,15 @@
 //! Puts and gets on a cluster of three members on this machine.
 use std::time::Duration;
 
+use benchmark::load::{ClosedLoop, LoadSpec, NextRequest};
+use benchmark::report::Figure;
+use benchmark::request;
 use fastrand::Rng;
 
 use super::kv::{GET, GET_KEYS, VALUE_BYTES, fill_get_keys, many_clients, one_client};
 use super::{Env, LoadMeasurement, mebibytes, micros, quantile_ms};
 use crate::Result;
-use crate::load::{ClosedLoop, LoadSpec, NextRequest};
 use crate::member::Member;
-use crate::report::Figure;
-use crate::request;
 
 pub const MEMBERS: usize = 3;
 pub const ROUND_TRIP: Duration = Duration::from_millis(40);
@@ -71,7 +71,7 @@ pub fn distant(env: &mut Env<'_>) -> Result<Vec<Figure>> {
                 _ => request::get(GET.key(0), false, out),
             })
         };
-        let mut latency = crate::load::histogram()?;
+        let mut latency = benchmark::load::histogram()?;
         std::thread::scope(|scope| -> Result<()> {
             let threads: Vec<_> = (0..clients)
                 .map(|nth| scope.spawn(move || client(nth).map_err(|error| error.to_string())))

@@ -5,6 +5,10 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
+use benchmark::load::histogram;
+use benchmark::report::Figure;
+use benchmark::request;
+use benchmark::wire::{Client, Event, Target};
 use bytes::Bytes;
 use fastrand::Rng;
 use hdrhistogram::Histogram;
@@ -14,11 +18,7 @@ use proto::mvccpb::KeyValue;
 
 use super::{Env, cluster, quantile_ms};
 use crate::Result;
-use crate::load::histogram;
 use crate::member::Member;
-use crate::report::Figure;
-use crate::request;
-use crate::wire::{Client, Event, Target};
 
 const PREFIX: &str = "failover/";
 const KILLS: u64 = 50;

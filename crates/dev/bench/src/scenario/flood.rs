@@ -1,16 +1,16 @@
 //! One client floods the leader of three members, and another sends a few small writes.
 use std::time::{Duration, Instant};
 
+use benchmark::load::{ClosedLoop, LoadSpec, Operations, RateLimiter};
+use benchmark::report::Figure;
+use benchmark::request::{self, NumberedKeys};
+use benchmark::wire::Client;
 use proto::etcdserverpb::RangeRequest;
 
 use super::kv::many_clients;
 use super::stalls::{self, Timing};
 use super::{Env, cluster, quantile_ms};
 use crate::Result;
-use crate::load::{ClosedLoop, LoadSpec, Operations, RateLimiter};
-use crate::report::Figure;
-use crate::request::{self, NumberedKeys};
-use crate::wire::Client;
 
 const WILD: NumberedKeys = NumberedKeys { prefix: "/apps/wild", bytes: 32 };
 const QUIET: NumberedKeys = NumberedKeys { prefix: "/apps/quiet", bytes: 32 };

@@ -1,9 +1,10 @@
 //! A server without requests.
 use std::time::Duration;
 
+use benchmark::report::Figure;
+
 use super::{Env, mebibytes, micros};
 use crate::Result;
-use crate::report::Figure;
 
 /// Time for work that remains after the start.
 const SETTLE: Duration = Duration::from_secs(2);

@@ -1,15 +1,15 @@
 //! Puts and ranges through the JSON gateway.
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use benchmark::load::{ClosedLoop, LoadSpec, ResponseCheck};
+use benchmark::report::Figure;
+use benchmark::request;
+use benchmark::wire::Client;
 use fastrand::Rng;
 
 use super::Env;
 use super::kv::{self, GET, GET_KEYS, VALUE_BYTES};
 use crate::Result;
-use crate::load::{ClosedLoop, LoadSpec, ResponseCheck};
-use crate::report::Figure;
-use crate::request;
-use crate::wire::Client;
 
 /// Number of clients. Each has its own connection, because HTTP/1.1 has one request at a time.
 const CLIENTS: usize = 100;

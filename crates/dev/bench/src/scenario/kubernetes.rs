@@ -3,16 +3,16 @@ use std::collections::HashMap;
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
+use benchmark::kubernetes::{Objects, Observer, Operation, Schedule, Workload};
+use benchmark::load::{Failures, histogram, own_cpu};
+use benchmark::nodes::{Model, Nodes};
+use benchmark::report::Figure;
+use benchmark::wire::Target;
 use hdrhistogram::Histogram;
 
 use super::{CPU_MICROS, DEFERRED_WORK_TIME, Env, mebibytes, micros, quantile_ms};
 use crate::Result;
-use crate::kubernetes::{Objects, Observer, Operation, Schedule, Workload};
-use crate::load::{Failures, histogram, own_cpu};
 use crate::member::Member;
-use crate::nodes::{Model, Nodes};
-use crate::report::Figure;
-use crate::wire::Target;
 
 const KEYS: usize = 5_000;
 const VALUE_BYTES: RangeInclusive<usize> = 1_000..=5_000;

@@ -1,11 +1,11 @@
 //! Single puts and gets.
+use benchmark::load::LoadSpec;
+use benchmark::report::Figure;
+use benchmark::request::{self, NumberedKeys};
 use fastrand::Rng;
 
 use super::{Env, LoadMeasurement};
 use crate::Result;
-use crate::load::LoadSpec;
-use crate::report::Figure;
-use crate::request::{self, NumberedKeys};
 
 pub const VALUE_BYTES: usize = 256;
 pub const GET_KEYS: u64 = 10_000;
@@ -76,7 +76,7 @@ pub fn fill_keys(
     let spec = LoadSpec { connections: 20, clients: 200, ..many_clients(request::PUT, 1) };
     let value = request::value(value_bytes);
     env.cost_of(|env| {
-        let mut load = crate::load::ClosedLoop::open(env.member.port, spec)?;
+        let mut load = benchmark::load::ClosedLoop::open(env.member.port, spec)?;
         load.run(count, &mut |number, _, out| request::put(keys.key(number), &value, out))
     })
 }

@@ -1,6 +1,9 @@
 //! A million keys: filling, paging, counting, and restarting the server.
 use std::time::{Duration, Instant};
 
+use benchmark::report::Figure;
+use benchmark::request::{self, NumberedKeys};
+use benchmark::wire::Client;
 use fastrand::Rng;
 use prost::Message;
 use proto::etcdserverpb::{RangeRequest, RangeResponse};
@@ -8,9 +11,6 @@ use proto::etcdserverpb::{RangeRequest, RangeResponse};
 use super::kv::{fill_keys, one_client};
 use super::{DEFERRED_WORK_TIME, Env, LoadMeasurement, mebibytes, micros};
 use crate::Result;
-use crate::report::Figure;
-use crate::request::{self, NumberedKeys};
-use crate::wire::Client;
 
 pub const KEYS: NumberedKeys = NumberedKeys { prefix: "large", bytes: 32 };
 const VALUE_BYTES: usize = 256;

@@ -1,13 +1,13 @@
 //! Keep-alives.
 
+use benchmark::load::{ClosedLoop, LoadSpec};
+use benchmark::report::Figure;
+use benchmark::request::{self};
 use proto::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest};
 
 use super::Env;
 use super::kv::many_clients;
 use crate::Result;
-use crate::load::{ClosedLoop, LoadSpec};
-use crate::report::Figure;
-use crate::request::{self};
 
 const TTL_SECONDS: i64 = 3600;
 /// ID of the first lease that [`grant`] creates.

@@ -21,15 +21,15 @@ mod watch;
 use std::path::Path;
 use std::time::Duration;
 
+use benchmark::counter::Counter;
+use benchmark::load::{ClosedLoop, Failures, LoadResult, LoadSpec, NextRequest};
+use benchmark::report::Figure;
 use hdrhistogram::Histogram;
 use nix::unistd::Pid;
 pub use stalls::settle;
 
-use crate::counter::Counter;
-use crate::load::{ClosedLoop, Failures, LoadResult, LoadSpec, NextRequest};
 use crate::member::{Cost, Member, Program};
 use crate::options::Options;
-use crate::report::Figure;
 use crate::{Result, certificates};
 
 /// The server or cluster on which a scenario runs.

@@ -5,19 +5,19 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use benchmark::load::{ClosedLoop, Failures, LoadSpec};
+use benchmark::open_loop::until;
+use benchmark::periodic::run_with_periodic;
+use benchmark::report::Figure;
+use benchmark::request::{self, NumberedKeys};
+use benchmark::wire::Client;
 use proto::etcdserverpb::CompactionRequest;
 
 use super::kv::many_clients;
 use super::size::{self, STEP_TIMEOUT};
 use super::stalls::{self, Latencies, Timing};
 use super::{Env, mebibytes, quantile_ms, settle};
-use crate::load::{ClosedLoop, Failures, LoadSpec};
-use crate::open_loop::until;
-use crate::periodic::run_with_periodic;
 use crate::pod_values::{MEAN_BYTES, PodValues};
-use crate::report::Figure;
-use crate::request::{self, NumberedKeys};
-use crate::wire::Client;
 use crate::{Result, files, member, reference};
 
 pub const JOIN_SECONDS: &str = "adding a member, s";

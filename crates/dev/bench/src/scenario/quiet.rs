@@ -1,11 +1,13 @@
 //! What a few small puts cost the disk.
 use std::time::Duration;
 
+use benchmark::open_loop::OpenLoop;
+use benchmark::report::Figure;
+use benchmark::request;
+
 use super::kv::{GET, fill_keys};
 use super::{Env, settle};
-use crate::open_loop::OpenLoop;
-use crate::report::Figure;
-use crate::{Result, device, request};
+use crate::{Result, device};
 
 const KEYS: u64 = 1_000;
 const VALUE_BYTES: usize = 600;

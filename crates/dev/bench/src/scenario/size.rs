@@ -3,9 +3,10 @@
 //! A run is long, so each figure is printed when it is known, and a failed step does not end the run.
 use std::time::Duration;
 
+use benchmark::report::{Figure, format_number};
+
 use super::Env;
 use super::stalls::{self, BackgroundOp, Timing};
-use crate::report::{Figure, format_number};
 use crate::{Result, files};
 
 /// The default quota of the benchmarks is too low.

@@ -7,6 +7,11 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use benchmark::load::{LoadResult, histogram};
+use benchmark::open_loop::OpenLoop;
+use benchmark::report::Figure;
+use benchmark::request;
+use benchmark::wire::Client;
 use fastrand::Rng;
 use hdrhistogram::Histogram;
 use prost::Message;
@@ -14,11 +19,6 @@ use proto::etcdserverpb::{CompactionRequest, DefragmentRequest, HashKvRequest, S
 
 use super::{Env, big, large};
 use crate::Result;
-use crate::load::{LoadResult, histogram};
-use crate::open_loop::OpenLoop;
-use crate::report::Figure;
-use crate::request;
-use crate::wire::Client;
 
 const PUTS_PER_SECOND: u32 = 500;
 const VALUE_BYTES: usize = 256;

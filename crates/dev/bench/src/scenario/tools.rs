@@ -2,9 +2,10 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use benchmark::load::histogram;
+use benchmark::report::Figure;
+
 use super::{Env, micros, quantile_ms};
-use crate::load::histogram;
-use crate::report::Figure;
 use crate::{Result, certificates};
 
 const RUNS: u64 = 100;

@@ -3,13 +3,14 @@ use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use benchmark::load::histogram;
+use benchmark::report::Figure;
+use benchmark::request;
+use benchmark::wire::{Client, Event};
 use proto::etcdserverpb as pb;
 
 use super::{Env, micros, quantile_ms};
-use crate::load::histogram;
-use crate::report::Figure;
-use crate::wire::{Client, Event};
-use crate::{Result, request};
+use crate::Result;
 
 const BCRYPT_COST: u32 = 10;
 const LOGINS: u64 = 100;

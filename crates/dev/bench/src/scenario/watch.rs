@@ -1,16 +1,16 @@
 //! Event latency, the cost of watchers for writers, and slow and lagging watchers.
 use std::time::{Duration, Instant};
 
+use benchmark::load::histogram;
+use benchmark::open_loop::{OpenLoop, until};
+use benchmark::report::Figure;
+use benchmark::request::{self, NumberedKeys};
+use benchmark::watch_client::WatchClient;
 use bytes::Bytes;
 use hdrhistogram::Histogram;
 
 use super::{DEFERRED_WORK_TIME, Env, large, mebibytes, micros};
 use crate::Result;
-use crate::load::histogram;
-use crate::open_loop::{OpenLoop, until};
-use crate::report::Figure;
-use crate::request::{self, NumberedKeys};
-use crate::watch_client::WatchClient;
 
 const WATCHED: NumberedKeys = NumberedKeys { prefix: "watched", bytes: 24 };
 const CONNECTIONS: usize = 10;

@@ -37,7 +37,7 @@ const SELECTION: [&str; 6] = [
     "--package=balsa-server",
     "--package=balsa-etcdctl",
     "--package=balsa-etcdutl",
-    "--package=balsa-bench",
+    "--package=balsa-benchmark",
     "--features=balsa-server/pkcs11",
 ];
 

@@ -23,7 +23,7 @@ const TIMED_OUT: i32 = 124;
 const MEMORY_LIMIT: &str = "--data=4000000000";
 
 /// The simulator has had its turn. `tidy` would object to the switches, and the tools hardly run the core.
-const OTHER_TESTS: &str = "not package(/^balsa-(sim|xtask|torture|bench)$/)";
+const OTHER_TESTS: &str = "not package(/^balsa-(sim|xtask|torture|bench|benchmark)$/)";
 
 /// Tests that run together.
 #[derive(Clone, Copy)]

@@ -11,8 +11,7 @@ use proto::etcdserverpb::{InternalRaftRequest, PutRequest, RequestHeader, Reques
 
 use super::recorder::{OperationCounter, Recorder, Section};
 use super::{Command, KEY_SIZE, Run, TOTAL, TXN_OPS};
-use crate::Result;
-use crate::instructions::library;
+use crate::{Result, storage};
 
 pub static COMMAND: Command = Command {
     usage: "mvcc",
@@ -47,14 +46,14 @@ fn run(flags: &Flags, _: &[Bytes]) -> Result<()> {
     let (mut random, dir) = (Rng::with_seed(puts), tempfile::tempdir()?);
     let mut bytes = |flag| (0..count(flag)).map(|_| random.u8(..)).collect::<Bytes>();
     let value = bytes("value-size");
-    let mut store = library::open_store(dir.path())?;
+    let mut store = storage::open_store(dir.path())?;
     let (mut counter, mut recorder) = (OperationCounter::new("put", count("total")), Recorder::new("put"));
     let (mut committed, mut uncommitted) = (Instant::now(), 0);
     while let Some(number) = counter.take() {
         let put = |_| PutRequest { key: bytes("key-size"), value: value.clone(), ..PutRequest::default() };
         let entry = entry(number + 1, (0..puts).map(put).collect(), flags.is_on("txn"));
         let start = Instant::now();
-        library::apply_entry(&mut store, number + 1, &entry)?;
+        storage::apply_entry(&mut store, number + 1, &entry)?;
         uncommitted += 1;
         if uncommitted >= limit || committed.elapsed() >= interval {
             store.commit()?;

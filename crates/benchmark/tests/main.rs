@@ -8,6 +8,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Output;
 
+use cluster::pki::{Identity, TestCa, Usage};
 use cluster::{Cluster, Member, Ports, Process, Setup, WAIT_MAX, free_port, process, reference};
 use proto::etcdserverpb::{
     AuthEnableRequest, AuthRoleAddRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, PutRequest,
@@ -252,9 +253,9 @@ fn load_is_distributed_among_all_endpoints_or_sent_to_the_leader() {
 #[test]
 fn loads_run_over_tls_with_a_client_certificate() {
     let dir = tempfile::tempdir().unwrap();
-    bench::create_certificates(dir.path()).unwrap();
-    let [ca, certificate, key] =
-        ["ca.crt", "tls.crt", "tls.key"].map(|file| dir.path().join(file).display().to_string());
+    let authority = TestCa::new(dir.path(), "ca");
+    let ca = authority.file();
+    let Identity { cert: certificate, key } = authority.issue("member", Usage::Both);
     let etcd = reference::balsa(Path::new(BENCHMARK));
     let mut member = Member::new(&etcd, &dir.path().join("data"), Ports::free());
     member.client_scheme = "https";

@@ -2,9 +2,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
+
 use super::FlowControl;
-use crate::certificates;
 use crate::encryption::Encryption;
+
+static LOCAL_ENCRYPTION: Mutex<Option<Arc<Encryption>>> = Mutex::new(None);
 
 /// A server, and what its connections need.
 #[derive(Clone)]
@@ -20,6 +23,11 @@ pub struct Target {
 }
 
 impl Target {
+    /// Sets the TLS settings of all targets that are created from a local port from now on.
+    pub fn set_local_encryption(encryption: Option<Arc<Encryption>>) {
+        *LOCAL_ENCRYPTION.lock() = encryption;
+    }
+
     /// Returns the host, without brackets around an IPv6 address.
     pub fn host(&self) -> &str {
         let host = self.address.rsplit_once(':').map_or(self.address.as_str(), |(host, _)| host);
@@ -30,11 +38,10 @@ impl Target {
 impl From<u16> for Target {
     /// Returns a server that this program has started on a local port.
     fn from(port: u16) -> Target {
-        let encryption = certificates::client().cloned();
         Target {
             address: format!("127.0.0.1:{port}"),
             dial_timeout: None,
-            encryption,
+            encryption: LOCAL_ENCRYPTION.lock().clone(),
             token: None,
             flow_control: FlowControl::Wide,
         }

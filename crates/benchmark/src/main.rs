@@ -1,5 +1,5 @@
 //! `benchmark`: measures running servers, with the commands of etcd's benchmark tool.
 
 fn main() -> std::process::ExitCode {
-    bench::benchmark()
+    benchmark::command::main()
 }
