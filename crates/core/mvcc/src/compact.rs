@@ -283,7 +283,7 @@ impl Kv {
 impl Scan {
     /// Finds the next records that are not kept.
     fn read(&mut self, tx: &ReadTx, budget: usize) -> Result<Found, Error> {
-        debug_assert!(budget > 0, "the scan would never advance");
+        assert!(budget > 0, "the scan would never advance");
         let (mut found, mut count) = (Found::default(), 0);
         let read = tx.scan(Bucket::Key, &self.from, Some(&self.end), |scanned| {
             let Ok((key, record)) = scanned else {

@@ -317,7 +317,7 @@ impl Index {
         budget: usize,
         mut kept: impl FnMut(Revision),
     ) -> Option<Bytes> {
-        debug_assert!(budget > 0, "a step without progress would look like the end of the index");
+        assert!(budget > 0, "a step without progress would look like the end of the index");
         // Puts between two steps move keys to other blocks, so a step resumes at a key and not at a position.
         let mut number = after.map_or(0, |after| {
             let (number, pos) = self.pos_after(after);
@@ -450,7 +450,7 @@ impl Index {
 
     fn split(&mut self, number: usize, pos: usize) {
         let mut left = std::mem::take(&mut *self.slots[number].block);
-        debug_assert!(0 < pos && pos < left.len(), "an empty block has no first key to search by");
+        assert!(0 < pos && pos < left.len(), "an empty block has no first key to search by");
         let right = left.split_off(pos);
         self.slots[number] = Slot::new(left);
         self.slots.first_key_changed(number);

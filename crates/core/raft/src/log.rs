@@ -202,7 +202,7 @@ impl Log {
     pub(crate) fn append(&mut self, entries: impl IntoIterator<Item = Entry>) {
         self.entries.extend(entries);
         // Entries are found by position, so a gap would make every later lookup return the wrong one.
-        debug_assert!(self.entries.back().is_none_or(|entry| entry.index == self.last_index()));
+        assert!(self.entries.back().is_none_or(|entry| entry.index == self.last_index()));
     }
 
     /// Appends entries of the leader after `(prev, prev_term)` and replaces conflicting ones. Returns the last index
@@ -212,7 +212,7 @@ impl Log {
             return None;
         }
         let last_matching = Index(prev.0 + entries.len() as u64);
-        debug_assert!(entries.last().is_none_or(|entry| entry.index == last_matching), "gap in an append");
+        assert!(entries.last().is_none_or(|entry| entry.index == last_matching), "gap in an append");
         // Only a conflict truncates the log. A delayed append would otherwise remove entries that were acknowledged.
         let existing = entries.iter().take_while(|entry| self.matches(entry.index, entry.term)).count();
         let new_entries = &entries[existing..];
@@ -226,7 +226,7 @@ impl Log {
             self.entries.truncate(self.position(first.index).unwrap_or(0));
             self.unstable.truncate(keep);
             self.entries.extend(entries.into_iter().skip(existing));
-            debug_assert_eq!(self.last_index(), last_matching);
+            assert_eq!(self.last_index(), last_matching);
         }
         Some(last_matching)
     }
@@ -347,7 +347,7 @@ impl Log {
 
     /// Replaces the log with the snapshot.
     pub(crate) fn restore(&mut self, snapshot: Snapshot) {
-        debug_assert!(snapshot.index > self.committed, "the snapshot would discard committed entries");
+        assert!(snapshot.index > self.committed, "the snapshot would discard committed entries");
         self.start = snapshot.index;
         self.start_term = snapshot.term;
         self.entries.clear();

@@ -165,7 +165,7 @@ impl Raft {
         self.election_elapsed += 1;
         self.ticks_since_term_jump = self.ticks_since_term_jump.saturating_add(1);
         if self.role == Role::Leader {
-            debug_assert_eq!(self.leader, self.id, "a leader follows another member");
+            assert_eq!(self.leader, self.id, "a leader follows another member");
             self.tick_leader();
         } else if self.election_elapsed >= self.election_timeout && self.is_promotable() && !self.abstains() {
             self.election_elapsed = 0;
@@ -182,7 +182,7 @@ impl Raft {
             return;
         }
         // The handlers below assume that a higher term has been adopted. Only a pre-vote is about a future term.
-        debug_assert!(
+        assert!(
             message.term <= self.term
                 || matches!(message.kind, MessageKind::PreVote | MessageKind::PreVoteResp)
         );
@@ -244,7 +244,7 @@ impl Raft {
     /// [`TERM_JUMP_MAX`], the term is raised by that much only: no single message can exhaust the range of terms, and
     /// members with distant terms still converge (docs/decisions/0018).
     pub(crate) fn may_adopt_term(&mut self, term: Term) -> bool {
-        debug_assert!(term > self.term);
+        assert!(term > self.term);
         let distance = term.0 - self.term.0;
         if distance <= TERM_INCREMENT_MAX {
             return true;
@@ -271,7 +271,7 @@ impl Raft {
     fn handle_vote_request(&mut self, request: &Message) {
         let is_pre_vote = request.kind == MessageKind::PreVote;
         // `self.vote` belongs to the current term, and would not prevent a second vote in any other.
-        debug_assert!(is_pre_vote || request.term == self.term);
+        assert!(is_pre_vote || request.term == self.term);
         let can_vote = self.vote == request.from
             || (self.vote.is_none() && self.leader.is_none())
             || (is_pre_vote && request.term > self.term);
@@ -292,7 +292,7 @@ impl Raft {
             // A granted pre-vote carries the term of the intended election.
             response.term = request.term;
             if !is_pre_vote {
-                debug_assert!(self.vote.is_none() || self.vote == request.from, "second vote in one term");
+                assert!(self.vote.is_none() || self.vote == request.from, "second vote in one term");
                 self.election_elapsed = 0;
                 self.vote = request.from;
             }
@@ -306,7 +306,7 @@ impl Raft {
 
     /// Enters `term`, or stays in it, and clears all state that belongs to a leader or an election.
     pub(crate) fn reset(&mut self, term: Term) {
-        debug_assert!(term >= self.term, "the term would fall from {} to {term}", self.term);
+        assert!(term >= self.term, "the term would fall from {} to {term}", self.term);
         // The vote outlives a change of role. Clearing it within a term could elect two leaders.
         if self.term != term {
             self.term = term;
@@ -420,7 +420,7 @@ impl Raft {
     /// See [`Raft::propose`].
     pub fn propose_in(&mut self, term: Term, entries: Vec<Entry>) -> Result<(), ProposeError> {
         // A leader's log ends in its own term from the election on, so new entries cannot make the terms decrease.
-        debug_assert!(self.role != Role::Leader || self.log.last_term() == self.term);
+        assert!(self.role != Role::Leader || self.log.last_term() == self.term);
         match self.role {
             Role::Leader => self.append_proposals(entries),
             Role::Follower if !self.leader.is_none() => {

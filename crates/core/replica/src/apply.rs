@@ -275,7 +275,7 @@ impl Applier {
         {
             self.intervals_left = 0;
         }
-        debug_assert!(index.0 <= self.store.consistent_index(), "a restart would repeat entry {index}");
+        assert!(index.0 <= self.store.consistent_index(), "a restart would repeat entry {index}");
         (self.index, self.term) = (index, term);
         self.unsealed += 1;
         if !self.pins.is_empty() {
@@ -379,7 +379,7 @@ impl Applier {
                 }
             }
             ControlJob::Committed(number) => {
-                debug_assert!(number <= self.sealed, "buffer {number} is committed before it is sealed");
+                assert!(number <= self.sealed, "buffer {number} is committed before it is sealed");
                 // A blocking commit or a restore may have overtaken this report, so `committed` must not fall back to it.
                 let wrong = self.mutation.is(Mutation::CommitOfWrongBuffer);
                 self.committed = self.committed.max(if wrong { self.sealed } else { number });
@@ -560,7 +560,7 @@ impl Applier {
         if starts_compaction {
             (self.is_compaction_scheduled, self.gentle_until) = (true, self.sealed + GENTLE_COMMITS);
         }
-        debug_assert!(
+        assert!(
             self.to_commit.is_none_or(|buffer| buffer.number == self.sealed),
             "the commit thread would report the wrong buffer"
         );
@@ -704,7 +704,7 @@ impl Applier {
         restored
             .and_then(|store| self.store.replace(store, snapshot.index.0, snapshot.term.0))
             .map_err(Fatal::with_context("failed to restore from a snapshot"))?;
-        debug_assert!(snapshot.index.0 <= self.store.consistent_index(), "the store is behind its snapshot");
+        assert!(snapshot.index.0 <= self.store.consistent_index(), "the store is behind its snapshot");
         debug_assert_eq!(self.store.pending_ops(), 0, "the restored state is not completely committed");
         (self.index, self.term) = (snapshot.index, snapshot.term);
         if keeps_origin {

@@ -264,7 +264,7 @@ impl Wal {
     /// Returns the index of the snapshot if it is newer than at the last call. Does nothing until the snapshot record
     /// and the hard state that commits it are durable, because until then a restart uses the previous snapshot.
     pub fn release(&mut self) -> Option<Index> {
-        debug_assert!(self.released_index <= self.snapshot_index, "the latest snapshot may lack segments");
+        assert!(self.released_index <= self.snapshot_index, "the latest snapshot may lack segments");
         let index = self.snapshot_index;
         if index <= self.released_index || index > self.durable_commit {
             return None;
@@ -336,7 +336,7 @@ impl Wal {
     }
 
     fn flush(&mut self) -> Result<(), Error> {
-        debug_assert!(!self.poisoned, "write after a failed write");
+        assert!(!self.poisoned, "write after a failed write");
         let tail = self.tail();
         tail.file.write_at(&self.encoder.out, self.offset).map_err(Error::io("write", &tail.path))?;
         self.offset += self.encoder.out.len() as u64;
@@ -386,8 +386,8 @@ impl Wal {
 
     /// Gives a new segment its final name. Its head must be synced, so that every named segment has a head.
     fn publish_tail(&mut self) -> Result<(), Error> {
-        debug_assert!(self.offset > 0 && self.encoder.out.is_empty(), "the head is not written");
-        debug_assert_eq!(self.durable_commit, self.state.commit);
+        assert!(self.offset > 0 && self.encoder.out.is_empty(), "the head is not written");
+        assert_eq!(self.durable_commit, self.state.commit);
         let tail = self.tail();
         let path = self.dir.join(tail.name.to_string());
         self.disk.rename(&tail.path, &path).map_err(Error::io("rename", &tail.path))?;

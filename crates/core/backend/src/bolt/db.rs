@@ -308,7 +308,7 @@ impl Db {
             phase_done(Phase::Write);
             self.advance(&output, pending_before)?;
         }
-        debug_assert!(change.is_none() || self.snapshot.meta.txid == txid + 1, "not committed exactly once");
+        assert!(change.is_none() || self.snapshot.meta.txid == txid + 1, "not committed exactly once");
         self.poisoned = false;
         Ok(self.snapshot())
     }
@@ -391,8 +391,8 @@ impl Db {
     fn advance(&mut self, output: &TxOutput, pending_before: u64) -> Result<(), Error> {
         let meta = output.meta;
         // Readers see the state from here on, so its meta page must be written and its pages must exist.
-        debug_assert!(!self.has_stray_meta);
-        debug_assert!(meta.hwm * u64::from(meta.page_size) <= self.file_len);
+        assert!(!self.has_stray_meta);
+        assert!(meta.hwm * u64::from(meta.page_size) <= self.file_len);
         self.extend_map(meta.hwm * u64::from(meta.page_size))?;
         let pages = Pages::new(self.map.clone(), &meta, &self.readers);
         let changed =
@@ -421,7 +421,7 @@ impl Db {
 
     /// Writes a finished transaction to the outline and the file. Returns whether the file was extended.
     fn write(&mut self, output: &TxOutput) -> Result<bool, Error> {
-        debug_assert!(self.poisoned, "a failed write would not stop later commits");
+        assert!(self.poisoned, "a failed write would not stop later commits");
         output.assert_invariants(&self.snapshot.meta, &self.freelist);
         let stamp = self.outline.prepare(&self.snapshot, output);
         let written = self.write_file(output, stamp);
@@ -490,7 +490,7 @@ impl Db {
 
     fn write_meta(&mut self, slot: u64, image: &[u8]) -> Result<(), Error> {
         // If this write is torn, the meta page of the committed state is the only valid one.
-        debug_assert!(slot != self.snapshot.meta.slot());
+        assert!(slot != self.snapshot.meta.slot());
         debug_assert_eq!(image.len(), self.snapshot.pages.page_size(), "the offset depends on the length");
         // The flag is set first, because the page may reach the disk even if the write or the sync fails.
         self.has_stray_meta = true;
@@ -518,7 +518,7 @@ impl Db {
     }
 
     fn grow_file(&mut self, len: u64) -> Result<(), Error> {
-        debug_assert!(len > self.file_len, "growing the file would cut off pages");
+        assert!(len > self.file_len, "growing the file would cut off pages");
         self.file.set_len(len).map_err(Error::disk("grow the bolt file"))?;
         self.sync("sync the grown bolt file")?;
         self.file_len = len;
@@ -529,7 +529,7 @@ impl Db {
     fn truncate_file(&mut self, surplus: u64) -> Result<(), Error> {
         // The length is lowered first. If a failed call shortened the file, the next commit must still grow it.
         self.file_len -= surplus.min(TRUNCATE_BYTES_MAX);
-        debug_assert!(self.file_len >= self.snapshot.meta.hwm * u64::from(self.snapshot.meta.page_size));
+        assert!(self.file_len >= self.snapshot.meta.hwm * u64::from(self.snapshot.meta.page_size));
         self.file.set_len(self.file_len).map_err(Error::disk("truncate the bolt file"))?;
         self.sync("sync the truncated bolt file")
     }

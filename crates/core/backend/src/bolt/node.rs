@@ -133,7 +133,7 @@ impl Node {
             Items::Branch((0..page.count).map(item).collect::<Result<_, Error>>()?)
         };
         // The spill frees these pages. A meta page or a page beyond the file must never reach the freelist.
-        debug_assert!(id >= 2 && id + u64::from(header.overflow) < pages.hwm);
+        assert!(id >= 2 && id + u64::from(header.overflow) < pages.hwm);
         let origin = Some(Extent { start: id, pages: 1 + u64::from(header.overflow) });
         let node = Node { origin, items, needs_rebalance: false };
         // With a damaged count, the pages of other nodes would be freed and overwritten.

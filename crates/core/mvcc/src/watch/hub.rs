@@ -367,7 +367,7 @@ impl WatchHub {
         }
         self.revision = batch.revision;
         let mut hits = std::mem::take(&mut self.hits);
-        debug_assert!(hits.is_empty(), "hits of an earlier batch would select the wrong events");
+        assert!(hits.is_empty(), "hits of an earlier batch would select the wrong events");
         let mut pos = 0;
         batch.for_each_key(|key| {
             if hits.len() <= HITS_MAX {
