@@ -36,7 +36,7 @@
 //!   sent from memory, written once and synced at the end, without puts.
 //! - **`quiet`** reads the counters of the block device, so nothing else may write to that disk. Without counters, as
 //!   on tmpfs, overlayfs or Btrfs, it says so and has no rows.
-//! - **`apiserver-1` and `apiserver-3`** need `kube-apiserver` on the `PATH`. `--kine PATH` adds Kine to the first.
+//! - **`apiserver-1` and `apiserver-3`** need `kube-apiserver` on the `PATH`.
 //!
 //! `pods-2g` and `pods-30g` run one member with synthetic values of 10 to 20 KB, which LZ4 shrinks to about a third.
 //! `--gigabytes` sets another size. With less free space than 2.6 times the size, the learner is added after the fill

@@ -8,7 +8,7 @@ use benchmark::encryption::Protocol;
 use benchmark::request;
 use benchmark::wire::{Client, Socket};
 use cluster::http::Request;
-use cluster::{Cluster, Ports, Process, Setup, process};
+use cluster::{Cluster, Ports, Process, Setup};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use prost::Message;
@@ -33,8 +33,6 @@ pub struct Program {
     pub flags: &'static [&'static str],
     /// Flags from `--flag`.
     pub user_flags: Vec<String>,
-    /// Whether this is Kine, which serves a part of etcd's API from SQLite.
-    pub is_kine: bool,
 }
 
 /// A server process. Killed when dropped.
@@ -172,15 +170,9 @@ impl Member {
     }
 
     fn spawn(&mut self, more_flags: Vec<String>) -> Result<()> {
-        if self.program.is_kine {
-            let mut command = process::command(&self.program.binary);
-            command.arg(format!("--listen-address={}", self.server.endpoint()));
-            self.server.run(command.arg("--metrics-bind-address=0").current_dir(&self.dir))?;
-        } else {
-            let fixed = [QUOTA].iter().chain(self.program.flags).map(ToString::to_string);
-            self.server.flags = fixed.chain(self.program.user_flags.clone()).chain(more_flags).collect();
-            self.server.spawn()?;
-        }
+        let fixed = [QUOTA].iter().chain(self.program.flags).map(ToString::to_string);
+        self.server.flags = fixed.chain(self.program.user_flags.clone()).chain(more_flags).collect();
+        self.server.spawn()?;
         // Scenarios measure how long a start takes.
         self.process()?.poll_interval = Some(Duration::from_millis(2));
         Ok(())
@@ -199,9 +191,6 @@ impl Member {
     }
 
     pub fn wait_healthy_within(&mut self, timeout: Duration) -> Result<()> {
-        if self.program.is_kine {
-            return self.wait_until(timeout, "status", |port| status(port).is_ok());
-        }
         self.wait_until(timeout, "health", |port| {
             health(port).is_some_and(|body| body.contains("\"health\":\"true\""))
         })

@@ -13,7 +13,6 @@ cargo xtask bench [options] [scenario …]     all scenarios except join-2g and 
   --results        the table of docs/performance.md, in Markdown: one round of its scenarios, some shortened
   --balsa PATH     Balsa's binary (default: the one beside this program)
   --other PATH     the etcd to compare with (default: ETCD_GO, or else Go etcd 3.5.1 from PyPI)
-  --kine PATH      also run apiserver-1 on this Kine, with its default of SQLite
   --name NAME      name of the other server in tables and plots (default: other)
   --flag FLAG      pass a flag to Balsa, but not to the other server; may be repeated.
                    {dir} stands for the temporary directory of the cluster
@@ -45,7 +44,6 @@ pub struct Options {
     pub help: bool,
     pub balsa: Option<PathBuf>,
     pub other: Option<PathBuf>,
-    pub kine: Option<PathBuf>,
     pub name: String,
     pub flags: Vec<String>,
     pub alone: bool,
@@ -81,7 +79,6 @@ impl Options {
             help: false,
             balsa: None,
             other: None,
-            kine: None,
             name: "other".into(),
             flags: Vec::new(),
             alone: false,
@@ -114,7 +111,6 @@ impl Options {
                 "--help" | "-h" => options.help = true,
                 "--balsa" => options.balsa = Some(operand()?.into()),
                 "--other" => options.other = Some(operand()?.into()),
-                "--kine" => options.kine = Some(std::path::absolute(operand()?)?),
                 "--name" => options.name = operand()?,
                 "--flag" => options.flags.push(operand()?),
                 "--alone" => options.alone = true,

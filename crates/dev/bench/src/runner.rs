@@ -62,7 +62,6 @@ fn run(options: &Options) -> Result<()> {
         let name = if nth == 0 { "Balsa" } else { &options.name };
         report.servers.push(format!("{name} {}", reference::version(binary)?));
     }
-    report.servers.extend(options.kine.iter().map(|_| "Kine".to_owned()));
     let mut run = Run { options, binaries, report, failures: Failures::default() };
     // A file that cannot be written should not cost a measurement.
     save(options, &run.report)?;
@@ -150,8 +149,7 @@ impl Run<'_> {
     }
 
     fn measure_round(&mut self, batch: &[(&Scenario, Options)], round: usize) {
-        let has_kine = self.options.kine.is_some() && batch[0].0.stage == scenario::Stage::ApiServer(1);
-        for server in paired::order(round, self.binaries.len() + usize::from(has_kine)) {
+        for server in paired::order(round, self.binaries.len()) {
             if let Err(error) = self.measure_server(batch, server, round) {
                 self.record(batch[0].0.name, server, round, Err(error));
             }
@@ -173,14 +171,7 @@ impl Run<'_> {
         let Some((first, options)) = batch.first() else { return Ok(()) };
         let dir = tempfile::Builder::new().prefix("balsa-bench-").tempdir_in(&options.dir)?;
         let flags = if server == 0 { &options.flags[..] } else { &[] };
-        let program = match self.binaries.get(server) {
-            Some(binary) => program(binary, flags, dir.path()),
-            None => Program {
-                binary: options.kine.clone().unwrap_or_default(),
-                is_kine: true,
-                ..Program::default()
-            },
-        };
+        let program = program(&self.binaries[server], flags, dir.path());
         let mut env = Env::start(options, program, dir.path(), first.stage)?;
         for (nth, (scenario, options)) in batch.iter().enumerate() {
             env.options = options;

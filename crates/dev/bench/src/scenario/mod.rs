@@ -117,7 +117,7 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario { name: "large-values", stage: Stage::Kubernetes, run: cluster::large_values,
         description: "three members with TLS; 300 puts of 1 MB from four clients" },
     Scenario { name: "apiserver-1", stage: Stage::ApiServer(1), run: api_server::latencies,
-        description: "create, get and list through the kube-apiserver on the PATH: one member; see also --kine" },
+        description: "create, get and list through the kube-apiserver on the PATH: one member" },
     Scenario { name: "apiserver-3", stage: Stage::ApiServer(3), run: api_server::latencies,
         description: "the same with three members as its endpoints" },
     Scenario { name: "distant", stage: Stage::Distant, run: cluster::distant,
