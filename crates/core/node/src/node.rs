@@ -351,7 +351,7 @@ impl Node {
             keep_last_ack(&mut persist.send);
             Inflight::announce(&mut persist.send);
         }
-        Output {
+        let output = Output {
             persist,
             send,
             apply: ready.apply,
@@ -371,7 +371,9 @@ impl Node {
             snapshot_due,
             events: ready.events,
             suspicious: self.message_filter.take_report(),
-        }
+        };
+        output.assert_safe(&self.raft);
+        output
     }
 
     /// Panics if the node or Raft contradicts itself. Reads the whole log, so only tests call it.

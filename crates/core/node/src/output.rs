@@ -2,7 +2,8 @@
 
 use crate::{LogHold, Resignation, SuspiciousMessage};
 use raft::{
-    ConfState, Entry, Event, Index, LogRead, MemberId, Message, Persist, Role, Snapshot, SoftState, Term,
+    ConfState, Entry, Event, Index, LogRead, MemberId, Message, MessageKind, Persist, Raft, Role, Snapshot,
+    SoftState, Term,
 };
 
 /// Result of a read index request. The batch `id` may be served once `index` is applied.
@@ -89,6 +90,40 @@ impl Output {
     pub fn is_empty(&self) -> bool {
         let (events, suspicious) = (self.events.clone(), self.suspicious.clone());
         *self == Output { events, suspicious, ..Output::default() }
+    }
+
+    /// Panics if this work would break a guarantee of Raft.
+    pub(crate) fn assert_safe(&self, raft: &Raft) {
+        if let Some(persist) = &self.persist {
+            let changes_log = !persist.entries.is_empty() || persist.snapshot.is_some();
+            assert!(persist.must_sync || !changes_log, "the log would be acknowledged without a sync");
+        }
+        if let Some(Entry { index, .. }) = self.apply.last() {
+            assert!(*index <= raft.committed(), "entry {index} would be applied before it is committed");
+        }
+        if let (Some(snapshot), Some(Entry { index, .. })) = (&self.restore, self.apply.first()) {
+            assert!(*index > snapshot.index, "entry {index} would be applied after a snapshot that has it");
+        }
+        if let Some(index) = self.snapshot_due {
+            assert!(index <= raft.committed(), "a snapshot would include the uncommitted entry {index}");
+        }
+
+        debug_assert!(
+            self.apply.windows(2).all(|pair| pair[1].index == pair[0].index.next()),
+            "the entries to apply are not consecutive"
+        );
+        if cfg!(debug_assertions) {
+            let after_sync = self.persist.iter().flat_map(|persist| &persist.send);
+            for Message { kind, term, .. } in self.send.iter().chain(after_sync) {
+                let is_pre_vote = matches!(kind, MessageKind::PreVote | MessageKind::PreVoteResp);
+                debug_assert!(!kind.is_local(), "the local message {kind:?} would be sent to a peer");
+                debug_assert!(*kind != MessageKind::Snap, "a snapshot would be sent without its data");
+                debug_assert!(
+                    is_pre_vote || *term <= raft.soft_state().term,
+                    "{kind:?} would be sent in the future term {term}"
+                );
+            }
+        }
     }
 }
 

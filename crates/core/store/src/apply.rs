@@ -42,6 +42,7 @@ impl Store {
         decoded: &DecodedEntry,
         needs_response: impl FnOnce(u64) -> bool + Send,
     ) -> Outcome {
+        let revision = self.revision();
         let mut outcome = Outcome::new(0);
         outcome.is_replay = self.is_replay(entry.index);
         if entry.data.is_empty() {
@@ -54,9 +55,40 @@ impl Store {
             });
         }
         if !outcome.result.as_ref().is_err_and(ApplyError::is_fatal) {
+            self.assert_applied(entry.index, revision, &outcome);
             self.advance(entry.index, entry.term);
         }
         outcome
+    }
+
+    /// Panics if `outcome` does not report what entry `index` has done to the store, which was at revision `before`.
+    fn assert_applied(&self, index: u64, before: i64, outcome: &Outcome) {
+        let has_events = outcome.events.is_some();
+        assert!(!(outcome.is_replay && has_events), "entry {index} has changed keys a second time");
+        // Watchers would miss a revision without events.
+        assert!(
+            self.revision() == before + i64::from(has_events),
+            "the events of entry {index} do not lead from revision {before} to {}",
+            self.revision()
+        );
+        debug_assert!(
+            outcome.events.as_ref().is_none_or(|events| events.revision == self.revision()),
+            "the events of entry {index} have another revision than the store"
+        );
+        debug_assert!(
+            !outcome.is_replay
+                || outcome.leases.is_empty() && !outcome.auth_changed && !outcome.alarms_changed,
+            "entry {index} has changed leases, permissions or alarms a second time"
+        );
+        debug_assert_eq!(
+            self.shared.auth.load().revision,
+            self.auth.revision,
+            "readers do not see the permissions after entry {index}"
+        );
+        debug_assert!(
+            !outcome.members_changed || **self.shared.members.load() == *self.members,
+            "readers do not see the members after entry {index}"
+        );
     }
 
     /// Applies an entry that this version would encode differently, or a malformed one.
