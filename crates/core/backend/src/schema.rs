@@ -139,7 +139,8 @@ pub fn client_value(record: &[u8]) -> Option<std::ops::Range<usize>> {
     }
 }
 
-/// Splits off a varint of at most ten bytes.
+/// Splits off a varint of at most ten bytes. Unlike `prost`, this ignores bits beyond the 64th, as the checksums in
+/// existing files do.
 fn take_varint(rest: &mut &[u8]) -> Option<u64> {
     let mut number = 0;
     for place in 0..10 {

@@ -27,7 +27,6 @@ mod tracker;
 mod types;
 mod unstable;
 
-pub use confchange::wire::take_varint;
 pub use config::Config;
 pub use message::{CAMPAIGN_TRANSFER, Message, MessageKind};
 #[doc(hidden)]

@@ -3,7 +3,6 @@
 //!
 //! Records are encoded by hand for speed. Tests compare the result with the generated protobuf code.
 
-use raft::take_varint;
 use raft::{Entry, HardState};
 
 /// Type of a record, numbered as in the file.
@@ -194,6 +193,20 @@ struct Fields {
     kind: u64,
     crc: u32,
     data_len: Option<u64>,
+}
+
+/// Splits off a varint of at most ten bytes. Unlike `prost`, this ignores bits beyond the 64th: [`is_record_prefix`]
+/// could otherwise take a damaged length for a torn write.
+fn take_varint(bytes: &mut &[u8]) -> Option<u64> {
+    let mut value = 0;
+    for shift in (0..64).step_by(7) {
+        let byte = *bytes.split_off_first()?;
+        value |= u64::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Some(value);
+        }
+    }
+    None
 }
 
 /// Reads the fields of a record before its data, in the order in which all etcd versions write them.

@@ -4,6 +4,7 @@
 //! on generated code.
 
 use bytes::Bytes;
+use prost::encoding::{decode_varint, encode_varint};
 
 use crate::{ConfChange, ConfChangeKind, ConfChangeV2, MemberId, Transition};
 
@@ -122,11 +123,11 @@ enum Value<'a> {
 /// message is malformed or `visit` returns `None`.
 fn each_field<'a>(mut data: &'a [u8], mut visit: impl FnMut(u64, Value<'a>) -> Option<()>) -> Option<()> {
     while !data.is_empty() {
-        let key = take_varint(&mut data)?;
+        let key = decode_varint(&mut data).ok()?;
         match key & 7 {
-            VARINT => visit(key >> 3, Value::Number(take_varint(&mut data)?))?,
+            VARINT => visit(key >> 3, Value::Number(decode_varint(&mut data).ok()?))?,
             BYTES => {
-                let length = usize::try_from(take_varint(&mut data)?).ok()?;
+                let length = usize::try_from(decode_varint(&mut data).ok()?).ok()?;
                 visit(key >> 3, Value::Bytes(data.split_off(..length)?))?;
             }
             FIXED64 => drop(data.split_off(..8)?),
@@ -137,36 +138,14 @@ fn each_field<'a>(mut data: &'a [u8], mut visit: impl FnMut(u64, Value<'a>) -> O
     Some(())
 }
 
-/// Reads a varint of protobuf, and removes it from `data`.
-#[inline]
-pub fn take_varint(data: &mut &[u8]) -> Option<u64> {
-    let mut value = 0;
-    for shift in (0..64).step_by(7) {
-        let byte = *data.split_off_first()?;
-        value |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some(value);
-        }
-    }
-    None
-}
-
-fn put_varint(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        out.push((value & 0x7f) as u8 | 0x80);
-        value >>= 7;
-    }
-    out.push(value as u8);
-}
-
 fn put_number(out: &mut Vec<u8>, field: u64, value: u64) {
-    put_varint(out, field << 3 | VARINT);
-    put_varint(out, value);
+    encode_varint(field << 3 | VARINT, out);
+    encode_varint(value, out);
 }
 
 fn put_bytes(out: &mut Vec<u8>, field: u64, value: &[u8]) {
-    put_varint(out, field << 3 | BYTES);
-    put_varint(out, value.len() as u64);
+    encode_varint(field << 3 | BYTES, out);
+    encode_varint(value.len() as u64, out);
     out.extend_from_slice(value);
 }
 
