@@ -5,7 +5,7 @@ use std::process::Command;
 
 use crate::bench::run_checked;
 
-/// Builds the programs with the profile `quick`, and returns their directory.
+/// Builds the programs with the profile `quick`, which keeps the debug assertions, and returns their directory.
 pub fn build() -> Result<PathBuf, Box<dyn std::error::Error>> {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     // Always the same packages, so that their dependencies keep their features and are not built again.
