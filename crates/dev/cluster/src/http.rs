@@ -1,4 +1,5 @@
-//! A blocking HTTP/1.1 client. It also returns the bytes of a request, for tests that send them slowly or in part.
+//! The HTTP/1.1 client of the tests and the development tools. It blocks. Tests that control the timing or look at
+//! the framing can encode a request, and read a response, part by part.
 
 use std::fmt::Display;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -77,36 +78,42 @@ impl Response {
 
     /// Like [`Response::read`], but stops within a chunked body as soon as that `is_enough`.
     pub fn read_until(stream: impl Read, is_enough: impl Fn(&[u8]) -> bool) -> io::Result<Response> {
-        let (mut stream, mut response) = (BufReader::new(stream), Response::default());
-        while !response.head.ends_with("\r\n\r\n") {
-            response.head += &read_line(&mut stream)?;
-        }
-        response.status = response.head.split(' ').nth(1).unwrap_or("").parse().map_err(io::Error::other)?;
+        let mut stream = BufReader::new(stream);
+        let mut response = Response::read_head(&mut stream)?;
         if let Some(length) = response.header("content-length") {
-            response.body = vec![0; length.parse().map_err(io::Error::other)?];
-            stream.read_exact(&mut response.body)?;
+            response.body = read_bytes(&mut stream, length.parse().map_err(io::Error::other)?)?;
         } else if response.header("transfer-encoding") == Some("chunked") {
-            while let length @ 1.. =
-                u64::from_str_radix(read_line(&mut stream)?.trim(), 16).map_err(io::Error::other)?
-            {
-                stream.by_ref().take(length).read_to_end(&mut response.body)?;
-                read_line(&mut stream)?;
-                if is_enough(&response.body) {
-                    return Ok(response);
+            loop {
+                let chunk = read_chunk(&mut stream)?;
+                response.body.extend(&chunk);
+                if chunk.is_empty() || is_enough(&response.body) {
+                    break;
                 }
             }
-            // Skips the trailers.
-            while read_line(&mut stream)? != "\r\n" {}
         } else if response.status != 204 {
             stream.read_to_end(&mut response.body)?;
         }
         Ok(response)
     }
 
+    /// Reads the status line and the headers, and leaves the body in the stream.
+    pub fn read_head(stream: &mut impl BufRead) -> io::Result<Response> {
+        let mut head = String::new();
+        while !head.ends_with("\r\n\r\n") {
+            head += &read_line(stream)?;
+        }
+        let status = head.split(' ').nth(1).unwrap_or("").parse().map_err(io::Error::other)?;
+        Ok(Response { status, head, body: Vec::new() })
+    }
+
+    /// Returns the names and values of the headers, as received.
+    pub fn headers(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.head.lines().skip(1).filter_map(|line| line.split_once(": "))
+    }
+
     /// Returns the value of a header.
     pub fn header(&self, name: &str) -> Option<&str> {
-        let mut headers = self.head.lines().filter_map(|line| line.split_once(": "));
-        headers.find_map(|(key, value)| key.eq_ignore_ascii_case(name).then_some(value))
+        self.headers().find_map(|(key, value)| key.eq_ignore_ascii_case(name).then_some(value))
     }
 
     /// Returns the body as text.
@@ -115,9 +122,34 @@ impl Response {
     }
 }
 
+/// Reads a chunk of a body. The last one is empty. Like the other readers, fails with `UnexpectedEof` if the stream
+/// ends too early.
+pub fn read_chunk(stream: &mut impl BufRead) -> io::Result<Vec<u8>> {
+    let length = usize::from_str_radix(read_line(stream)?.trim(), 16).map_err(io::Error::other)?;
+    let chunk = read_bytes(stream, length)?;
+    // Only the last chunk can have trailers.
+    while read_line(stream)? != "\r\n" {
+        if length > 0 {
+            return Err(io::Error::other("a chunk is longer than announced"));
+        }
+    }
+    Ok(chunk)
+}
+
+/// Reads exactly `length` bytes.
+pub fn read_bytes(stream: &mut impl Read, length: usize) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![0; length];
+    stream.read_exact(&mut bytes)?;
+    Ok(bytes)
+}
+
 fn read_line(stream: &mut impl BufRead) -> io::Result<String> {
-    let mut line = String::new();
-    if stream.read_line(&mut line)? == 0 { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(line) }
+    let mut line = Vec::new();
+    stream.read_until(b'\n', &mut line)?;
+    if !line.ends_with(b"\n") {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    String::from_utf8(line).map_err(io::Error::other)
 }
 
 /// Connects to a port on loopback. `timeout` also applies to each read.

@@ -1,8 +1,10 @@
 //! An HTTP client that shows how a response arrives: it keeps the chunks of HTTP/1.1 apart, and can read the response
 //! while it sends the request. Each request has its own connection.
+use std::io;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
+use cluster::http::{Response, read_bytes, read_chunk};
 use http::{HeaderMap, HeaderName, Request};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
@@ -191,54 +193,43 @@ struct Http1 {
 }
 
 impl Http1 {
-    async fn receive(&mut self) {
-        self.received.reserve(16 * 1024);
-        let len = self.socket.read_buf(&mut self.received).await.expect("a connection");
-        assert_ne!(len, 0, "the connection was closed within a response");
-    }
-
-    /// Returns the text before `end`, without consuming it.
-    async fn peek_until(&mut self, end: &[u8]) -> String {
+    /// Receives bytes until a blocking reader has enough of them.
+    async fn read<T>(&mut self, reader: impl Fn(&mut &[u8]) -> io::Result<T>) -> T {
         loop {
-            match self.received.windows(end.len()).position(|window| window == end) {
-                Some(at) => return String::from_utf8_lossy(&self.received[..at]).into_owned(),
-                None => self.receive().await,
+            let mut rest = &self.received[..];
+            match reader(&mut rest) {
+                Ok(value) => {
+                    self.received.advance(self.received.len() - rest.len());
+                    return value;
+                }
+                Err(error) => assert_eq!(error.kind(), io::ErrorKind::UnexpectedEof, "{error}"),
             }
+            self.received.reserve(16 * 1024);
+            let len = self.socket.read_buf(&mut self.received).await.expect("a connection");
+            assert_ne!(len, 0, "the connection was closed within a response");
         }
-    }
-
-    async fn take(&mut self, len: usize) -> Bytes {
-        while self.received.len() < len {
-            self.receive().await;
-        }
-        self.received.split_to(len).freeze()
     }
 
     async fn head(&mut self) -> Head {
-        let text = self.peek_until(b"\r\n\r\n").await;
-        self.received.advance(text.len() + 4);
+        let response = self.read(|bytes| Response::read_head(bytes)).await;
         let header = |(name, value): (&str, &str)| {
             (HeaderName::try_from(name).expect("a name"), value.parse().expect("a value"))
         };
-        Head {
-            status: text.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status"),
-            headers: text.lines().filter_map(|line| line.split_once(": ")).map(header).collect(),
-        }
+        Head { status: response.status, headers: response.headers().map(header).collect() }
     }
 
     async fn chunk(&mut self, head: &Head) -> Option<Bytes> {
         if self.has_ended {
             return None;
         }
-        if head.header("transfer-encoding") != "chunked" {
-            let all = self.take(head.header("content-length").parse().expect("a length")).await;
-            self.has_ended = true;
-            return Some(all).filter(|all| !all.is_empty());
-        }
-        let digits = self.peek_until(b"\r\n").await;
-        let (start, len) = (digits.len() + 2, usize::from_str_radix(&digits, 16).expect("a chunk"));
-        let chunk = self.take(start + len + 2).await.slice(start..start + len);
-        self.has_ended = len == 0;
-        (len > 0).then_some(chunk)
+        let is_chunked = head.header("transfer-encoding") == "chunked";
+        let chunk = if is_chunked {
+            self.read(|bytes| read_chunk(bytes)).await
+        } else {
+            let len = head.header("content-length").parse().expect("a length");
+            self.read(|bytes| read_bytes(bytes, len)).await
+        };
+        self.has_ended = !is_chunked || chunk.is_empty();
+        (!chunk.is_empty()).then(|| chunk.into())
     }
 }

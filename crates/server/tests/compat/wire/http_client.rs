@@ -1,11 +1,12 @@
-//! A bare client of HTTP/1.1 and WebSocket, which describes the units of the response.
+//! Describes the units of a response over HTTP/1.1 or WebSocket.
 //!
 //! `message` is a chunk or a frame with exactly one JSON object. Units that share an object are described together.
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufReader, ErrorKind, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
+use cluster::http::{Request, Response, read_bytes, read_chunk};
 use serde_json::Value;
 
 use crate::harness::WAIT_MAX;
@@ -18,15 +19,15 @@ const CLOSE: u8 = 8;
 pub struct Connection {
     socket: BufReader<TcpStream>,
     is_websocket: bool,
-    /// The header fields of the last response.
-    fields: Vec<(String, String)>,
+    /// The head of the last response.
+    response: Response,
 }
 
 impl Connection {
     pub fn open(port: u16) -> Connection {
         let socket = cluster::http::connect(port, WAIT_MAX).expect("a connection");
         socket.set_nodelay(true).expect("a socket");
-        Connection { socket: BufReader::new(socket), is_websocket: false, fields: Vec::new() }
+        Connection { socket: BufReader::new(socket), is_websocket: false, response: Response::default() }
     }
 
     /// Sends a request, and reads the head of the response.
@@ -39,12 +40,15 @@ impl Connection {
     /// Opens a WebSocket, and sends each request as a message.
     pub fn websocket(port: u16, path: &str, requests: &[String]) -> Connection {
         let mut connection = Connection { is_websocket: true, ..Connection::open(port) };
-        let head = format!(
-            "GET {path} HTTP/1.1\r\nHost: etcd\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
-             Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\
-             Sec-WebSocket-Protocol: Bearer, unused\r\n\r\n"
-        );
-        connection.write(head.as_bytes()).expect("an open connection");
+        let handshake = Request::new("GET", path).headers(&[
+            ("Host", "etcd"),
+            ("Connection", "Upgrade"),
+            ("Upgrade", "websocket"),
+            ("Sec-WebSocket-Version", "13"),
+            ("Sec-WebSocket-Key", "AAAAAAAAAAAAAAAAAAAAAA=="),
+            ("Sec-WebSocket-Protocol", "Bearer, unused"),
+        ]);
+        connection.write(&handshake.encode(b"")).expect("an open connection");
         connection.read_head().expect("a handshake");
         for request in requests {
             let len = u8::try_from(request.len()).ok().filter(|len| *len < 126).expect("a short request");
@@ -57,7 +61,8 @@ impl Connection {
     /// Sends a request whose body follows after `pause`, and reads the head of the response. Returns `None` if the
     /// connection is closed.
     pub fn ask(&mut self, line: &str, body: &str, pause: Duration) -> Option<()> {
-        let head = format!("{line} HTTP/1.1\r\nHost: etcd\r\nContent-Length: {}\r\n\r\n", body.len());
+        let (method, path) = line.split_once(' ').expect("a method and a path");
+        let head = Request::new(method, path).headers(&[("Host", "etcd")]).head(Some(body.len()));
         self.write(head.as_bytes())?;
         std::thread::sleep(pause);
         self.write(body.as_bytes())?;
@@ -66,7 +71,7 @@ impl Connection {
 
     /// Returns the names of the header fields, sorted and as they are spelled.
     pub fn names(&self) -> String {
-        let mut names = Vec::from_iter(self.fields.iter().map(|(name, _)| name.as_str()));
+        let mut names = Vec::from_iter(self.response.headers().map(|(name, _)| name));
         names.sort_unstable();
         names.dedup();
         names.join(" ")
@@ -74,9 +79,8 @@ impl Connection {
 
     /// Reads a response that is no stream to its end.
     pub fn body(&mut self) -> String {
-        let length = self.fields.iter().find(|(name, _)| name.eq_ignore_ascii_case("content-length"));
-        if let Some(length) = length.map(|(_, length)| length.parse().expect("a number")) {
-            self.read_bytes(length).expect("a body");
+        if let Some(length) = self.response.header("content-length") {
+            read_bytes(&mut self.socket, length.parse().expect("a number")).expect("a body");
             return "a length".into();
         }
         let chunks = std::iter::from_fn(|| self.read_chunk().filter(|chunk| !chunk.is_empty())).count();
@@ -114,21 +118,16 @@ impl Connection {
     }
 
     fn read_head(&mut self) -> Option<()> {
-        self.read_line()?;
-        self.fields.clear();
-        while let Some((name, value)) = self.read_line()?.split_once(": ") {
-            self.fields.push((name.into(), value.into()));
-        }
+        self.response = Response::read_head(&mut self.socket).ok()?;
         Some(())
     }
 
-    /// The last chunk is empty.
+    /// Returns `None` if the connection is closed. The last chunk is empty.
     fn read_chunk(&mut self) -> Option<Vec<u8>> {
-        let len = usize::from_str_radix(&self.read_line()?, 16).expect("the length of a chunk");
-        let chunk = self.read_bytes(len)?;
-        // Trailers may follow the last chunk.
-        while !self.read_line()?.is_empty() {}
-        Some(chunk)
+        match read_chunk(&mut self.socket) {
+            Err(error) if error.kind() == ErrorKind::Other => panic!("an invalid chunk: {error}"),
+            result => result.ok(),
+        }
     }
 
     /// A close frame counts as empty.
@@ -143,14 +142,7 @@ impl Connection {
         Some(if kind == FINAL | CLOSE { Vec::new() } else { payload })
     }
 
-    fn read_line(&mut self) -> Option<String> {
-        let mut line = String::new();
-        self.socket.read_line(&mut line).ok()?;
-        line.strip_suffix("\r\n").map(str::to_owned)
-    }
-
     fn read_bytes(&mut self, len: usize) -> Option<Vec<u8>> {
-        let mut bytes = vec![0; len];
-        self.socket.read_exact(&mut bytes).ok().map(|()| bytes)
+        read_bytes(&mut self.socket, len).ok()
     }
 }
