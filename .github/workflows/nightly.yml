@@ -52,22 +52,22 @@ jobs:
               export BALSA_TIMERS=production ETCD_GO=$ETCD_RELEASES/3.7/etcd
               cargo nextest run --workspace --run-ignored all --ignore-default-filter
           - name: sweep
-            run: cargo xtask torture --sweep --other "$ETCD_RELEASES/3.7/etcd"
+            run: cargo xtask torture sweep --other "$ETCD_RELEASES/3.7/etcd"
           - name: products
-            run: cargo xtask torture --products
+            run: cargo xtask torture products
           - name: drill
             run: |
               from_conda kube-apiserver kubernetes=1.34
-              cargo xtask drill
+              cargo xtask torture drill
           - name: upgrade
             run: |
               failed=0
-              for old in balsa 3.7 3.6 3.5; do cargo xtask torture --upgrade "$ETCD_RELEASES/$old/etcd" || failed=1; done
+              for old in balsa 3.7 3.6 3.5; do cargo xtask torture upgrade --from "$ETCD_RELEASES/$old/etcd" || failed=1; done
               exit "$failed"
           - name: careless
-            run: cargo xtask torture --careless 100
+            run: cargo xtask torture careless --chains 100
           - name: mixed
-            run: cargo xtask torture --minutes 60 --mix "$ETCD_RELEASES/3.7/etcd,$ETCD_RELEASES/balsa/etcd"
+            run: cargo xtask torture rounds --minutes 60 --mix "$ETCD_RELEASES/3.7/etcd,$ETCD_RELEASES/balsa/etcd"
     uses: ./.github/workflows/ci.yml
     with:
       name: ${{ matrix.name }}

@@ -79,7 +79,7 @@ jobs:
         source .ci/common
         export ETCD_RELEASES=$PWD/target/releases
         .ci/releases "$ETCD_RELEASES"
-        cargo xtask torture --products
+        cargo xtask torture products
 
   draft:
     needs: [build, crates, products]

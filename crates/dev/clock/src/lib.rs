@@ -1,6 +1,6 @@
 //! A library for `LD_PRELOAD` that puts the wall clock and the steady clock of several processes ahead at the same moment.
 //!
-//! `torture --year` uses it. The lead in seconds is in the file that `BALSA_CLOCK_FILE` names, which each process maps. The
+//! `torture year` uses it. The lead in seconds is in the file that `BALSA_CLOCK_FILE` names, which each process maps. The
 //! kernel knows nothing of the lead, so waits are cut into short pieces, after which their callers read the clock again.
 //!
 //! Nothing here may use a lock or a clock of `std`, which would call these functions again.

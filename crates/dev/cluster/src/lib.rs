@@ -1,4 +1,4 @@
-//! Local clusters of real processes, for tests, `bench`, `torture` and the drill.
+//! Local clusters of real processes, for tests, `bench` and `torture`.
 //!
 //! A [`Member`] is one server of any etcd binary, and the only place that turns addresses and directories into
 //! settings. A [`Cluster`] starts several. It is young and started with flags, unless its [`Setup`] says how it has

@@ -1,4 +1,4 @@
-// Goclient runs the clients of one cell of `torture --sweep`, and records what they observe (docs/testing.md).
+// Goclient runs the clients of one cell of `torture sweep`, and records what they observe (docs/testing.md).
 //
 // It prints the index of the leader once all streams are open. Times count from that moment.
 package main

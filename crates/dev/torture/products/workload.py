@@ -1,6 +1,6 @@
 """What the scripts of all products share.
 
-`torture --products` starts each script with its product's Python, in an empty directory and a private network. The
+`torture products` starts each script with its product's Python, in an empty directory and a private network. The
 arguments are the endpoints of etcd. The script prints `ok` after each success, and `exited` if a server of the product
 exits. Everything else goes to standard error. The servers end with the namespaces.
 """

@@ -24,6 +24,7 @@ pub const LEASED: &str = "leased/";
 pub const LEDGER: &str = "ledger/";
 /// Prefix of the keys that overload the members and exceed their quota.
 pub const FLOOD: &str = "flood/";
+const LARGE_BYTES: usize = 1_100_000;
 /// Number of simultaneous writes in a flood. Together they have six large values, which exceeds the window for writes.
 const FLOOD_WRITES: usize = 60;
 const TTL_SECONDS: i64 = 3;
@@ -35,15 +36,13 @@ pub fn start<'a>(
     clients: &'a Clients,
     record: &'a Mutex<Record>,
     is_done: &'a AtomicBool,
-    large_bytes: usize,
     rng: &mut Rng,
 ) {
     let members = clients.count() as u64;
     for member in 0..clients.count() {
         // The pause grows with the cluster, so that the total load does not.
         let mut repeat = |pause_ms: u64, step: fn(&mut Worker<'a>) -> Option<()>| {
-            let mut worker =
-                Worker { clients, record, member, large_bytes, rng: rng.fork(), called: 0, returned: 0 };
+            let mut worker = Worker { clients, record, member, rng: rng.fork(), called: 0, returned: 0 };
             scope.spawn(move || {
                 while !is_done.load(Relaxed) {
                     let due = now_ms() + worker.rng.u64(..2 * pause_ms * members);
@@ -81,7 +80,6 @@ struct Worker<'a> {
     clients: &'a Clients,
     record: &'a Mutex<Record>,
     member: usize,
-    large_bytes: usize,
     rng: Rng,
     /// The times of the last request, rounded outwards.
     called: u64,
@@ -209,13 +207,13 @@ impl<'a> Worker<'a> {
     }
 
     fn put_large_value(&mut self) -> Option<()> {
-        let request = put("large", &"x".repeat(self.large_bytes), 0);
+        let request = put("large", &"x".repeat(LARGE_BYTES), 0);
         self.call("large-put", |c| c.put(request)).map(drop)
     }
 
     /// Sends a burst of writes, and cancels every third. Only the effect on the other clients is checked.
     fn flood(&mut self) -> Option<()> {
-        let value = "x".repeat(self.large_bytes * 6 / FLOOD_WRITES);
+        let value = "x".repeat(LARGE_BYTES * 6 / FLOOD_WRITES);
         let burst = |client: &'a Client| async move {
             let writes = (0..FLOOD_WRITES).map(|number| {
                 let (client, request) = (client.clone(), put(&format!("{FLOOD}{}", number % 5), &value, 0));

@@ -37,17 +37,14 @@ impl Machines {
         cluster.live()?;
         Ok(Machines { cluster, disks, shaper: Shaper::new(&lived)? })
     }
-}
 
-/// Returns a cluster on plain directories, whose past is over. Its members are stopped, and log to `out`.
-pub fn without_disk_faults(mut setup: Setup, out: &Path) -> Result<Cluster> {
-    let lived = setup.lived.clone();
-    setup.hosts = network::create(setup.programs.len())?;
-    let mut cluster = Cluster::prepare(setup)?;
-    for member in &mut cluster.members {
-        member.log = out.join(&member.name).with_extension("log");
+    /// Prepares the machines for a comparison of servers: members log to `out`, and disks are sparse.
+    pub fn for_trial(setup: Setup, out: &Path) -> Result<Machines> {
+        let mut machines = Machines::create(setup, None)?;
+        for (member, disk) in machines.cluster.members.iter_mut().zip(&mut machines.disks) {
+            member.log = out.join(&member.name).with_extension("log");
+            disk.is_sparse = true;
+        }
+        Ok(machines)
     }
-    cluster.live()?;
-    Shaper::new(&lived)?;
-    Ok(cluster)
 }

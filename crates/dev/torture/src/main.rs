@@ -1,7 +1,7 @@
 //! Runs real members under faults of disks, links and processes, and checks what clients observe (docs/testing.md).
 //!
-//! The program starts itself once for each round, in new namespaces. There, `round` injects the faults of a `plan`
-//! while `load` fills a `record`, which is checked and then written by `report`.
+//! Each mode is a subcommand, which starts the program again in the namespaces of a `sandbox`. In the main mode,
+//! `round` injects the faults of a `plan` while `load` fills a `record`, which is checked and then written by `report`.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "only developers use this program")]
 mod careless;
 mod clients;
@@ -20,20 +20,48 @@ mod program;
 mod record;
 mod report;
 mod round;
+mod rounds;
 mod sandbox;
 mod seccomp;
 mod shaper;
+mod site;
 mod sweep;
-mod table;
 mod upgrade;
 mod year;
 
 use std::process::ExitCode;
-use std::time::Instant;
 
-use options::Options;
+use cli::{Flags, Parsed};
 
 type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
+type Command = cli::Command<Mode>;
+
+/// The functions of a subcommand.
+#[derive(Clone, Copy)]
+struct Mode {
+    /// Returns whether all checks have passed.
+    run: fn(&Flags) -> Result<bool>,
+    /// Ends the help page with the names that the flags accept.
+    print_names: fn(),
+}
+
+static ROOT: Command = Command {
+    usage: "torture",
+    about: "Runs real members under faults, and checks what clients observe. Needs Linux and root.",
+    shared: &[options::ETCD, options::OUT],
+    subcommands: &[
+        &careless::COMMAND,
+        &drill::COMMAND,
+        &products::COMMAND,
+        &rounds::RANDOM,
+        &rounds::TOUR,
+        &sweep::COMMAND,
+        &upgrade::COMMAND,
+        &year::COMMAND,
+    ],
+    ..Command::DEFAULTS
+};
 
 /// Exit code of a round that found a violation. Other failures concern the setup, and end the run.
 const VIOLATION: u8 = 3;
@@ -54,54 +82,23 @@ fn run() -> Result<bool> {
     if let Ok(image) = std::env::var(drive::IMAGE_VARIABLE) {
         return drive::server::run(&image);
     }
-    match Options::parse()? {
-        None => Ok(true),
-        Some(ref options @ Options { is_year: true, .. }) => year::run(options),
-        Some(ref options @ Options { products: Some(ref settings), .. }) => products::run(options, settings),
-        Some(ref options @ Options { sweep: Some(ref settings), .. }) => sweep::run(options, settings),
-        Some(ref options @ Options { incidents: Some(ref names), .. }) => drill::run(options, names),
-        Some(ref options @ Options { careless: Some(ref settings), .. }) => careless::run(options, settings),
-        Some(ref options @ Options { upgrade_from: Some(ref old), .. }) if sandbox::is_inside() => {
-            upgrade::run(options, old)
-        }
-        Some(options) if sandbox::is_inside() => round::run(&options),
-        Some(options) if !options.rows.is_empty() => table::run(&options),
-        Some(options) => run_rounds(options),
+    let args = Vec::from_iter(std::env::args_os().skip(1).map(|arg| arg.into_encoded_bytes().into()));
+    match cli::parse(&ROOT, &args).map_err(|error| format!("{}\n{}", error.invalid, error.hint))? {
+        Parsed::Run(mode, flags, rest) if rest.is_empty() => return (mode.run)(&flags),
+        Parsed::Run(..) => return Err("a mode accepts only flags; see --help".into()),
+        Parsed::Help(path) => print_help(&path),
+        Parsed::Words(words) => print!("{words}"),
     }
+    Ok(true)
 }
 
-/// Returns whether all rounds passed.
-fn run_rounds(mut options: Options) -> Result<bool> {
-    sandbox::check_requirements()?;
-    options.fs.map_or(Ok(()), drive::FileSystem::check_requirements)?;
-    options.report_omitted_traits();
-    let (start, mut passed, mut failed) = (Instant::now(), 0, Vec::new());
-    loop {
-        println!(
-            "round {}, seed {}, cluster of {}, minute {}: {}",
-            passed + failed.len() + 1,
-            options.seed,
-            options.members(),
-            start.elapsed().as_secs() / 60,
-            options.lived()
-        );
-        for (kind, reason) in options.omitted_kinds() {
-            println!("  not tested: {} {reason}", kind.name());
-        }
-        let status =
-            sandbox::command()?.args(options.round_args(None)).arg("--out").arg(&options.out).status()?;
-        if status.success() {
-            passed += 1;
-        } else if status.code() == Some(VIOLATION.into()) {
-            failed.push(options.seed);
-        } else {
-            return Err(format!("the round could not run ({status}); see the message above").into());
-        }
-        options.seed = options.seed.wrapping_add(1);
-        if start.elapsed().as_secs() / 60 >= options.minutes {
-            println!("rounds passed: {passed}; seeds that failed: {failed:?}");
-            println!("--table measures what clients notice of one sick member, beside Go etcd");
-            return Ok(failed.is_empty());
-        }
+fn print_help(path: &[&'static Command]) {
+    let command = path[path.len() - 1];
+    print!("{}\n\n{}", command.about, cli::help::usage(path));
+    if let Some(mode) = command.run {
+        (mode.print_names)();
+    }
+    if command.flags.iter().any(|flag| flag.name == options::LIVED.name) {
+        options::print_traits();
     }
 }

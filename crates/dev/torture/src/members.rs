@@ -192,8 +192,7 @@ impl<'a> Members<'a> {
         let program = &self.options.programs[state.program];
         let member = &mut self.cluster.members[at];
         member.program.clone_from(&program.path);
-        member.variables =
-            program.variables(&self.options.programs, &self.lived, self.options.row().is_none());
+        member.variables = program.variables(&self.options.programs, &self.lived);
         // Without a supervisor, a careful operator starts the member.
         member.joins |= state.membership != Membership::Founding && !self.lived.has(Trait::Supervised);
         self.disks[at].attach(|| Ok(self.cluster.spawn(at)?))?;

@@ -1,5 +1,4 @@
-//! Measures what clients notice of a fault. Requests start at a fixed rate, whether or not earlier ones have ended.
-use std::ops::Range;
+//! Measures what clients notice of an upgrade. Requests start at a fixed rate, whether or not earlier ones have ended.
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
@@ -14,8 +13,8 @@ use crate::clients::{Clients, put};
 use crate::load::LEDGER;
 use crate::record::{Record, now_ms};
 
-/// Time between the requests of one client for the table.
-pub const TABLE_INTERVAL: Duration = Duration::from_millis(25);
+/// Time between the requests of one client. The load is light, so that it causes no waits by itself.
+const INTERVAL: Duration = Duration::from_millis(100);
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Minimum time between attempts to return to an endpoint, like the first backoff of gRPC.
 const REDIAL_MS: u64 = 1000;
@@ -45,16 +44,11 @@ impl Turn {
 
 /// Sends requests to each member, and round robin to all, until `is_done` is set. Writes and linearizable reads
 /// alternate.
-pub async fn run(
-    clients: &Clients,
-    interval: Duration,
-    record: &Mutex<Record>,
-    is_done: &AtomicBool,
-) -> Result {
+pub async fn run(clients: &Clients, record: &Mutex<Record>, is_done: &AtomicBool) -> Result {
     let mut turns = (0..clients.count()).map(|at| Turn::new(clients, at)).collect::<Result<Vec<_>>>()?;
     let singles =
         Vec::from_iter(clients.options.endpoints.iter().map(|url| turns[0].client.for_endpoint(url)));
-    let (mut interval, mut calls) = (tokio::time::interval(interval), JoinSet::new());
+    let (mut interval, mut calls) = (tokio::time::interval(INTERVAL), JoinSet::new());
     for step in (0..usize::MAX).take_while(|_| !is_done.load(Relaxed)) {
         interval.tick().await;
         let at = step % turns.len();
@@ -70,7 +64,7 @@ pub async fn run(
         if request.is_ok && request.kind == "put" {
             record.acknowledged.insert(key, String::new());
         }
-        record.measured.push((request, error));
+        record.requests.push((request, error));
     }
     Ok(())
 }
@@ -84,44 +78,4 @@ async fn send(client: Client, member: u64, step: usize) -> (Request, String, Str
     };
     let request = Request { member, kind, called, returned: now_ms() + 1, is_ok: error.is_none() };
     (request, key, error.map(|error| error.to_string()).unwrap_or_default())
-}
-
-/// Returns the cells of the table for the requests that overlap `during`. `members` are indexes.
-pub fn cells(record: &Record, during: &Range<u64>, members: [usize; 2]) -> String {
-    let cell = |member, percentile| {
-        let requests = record.measured.iter().map(|(request, _)| request);
-        let selected =
-            requests.filter(|r| r.member == member && r.called < during.end && r.returned > during.start);
-        summarize(&Vec::from_iter(selected), percentile)
-    };
-    let [sick, healthy] = members.map(|at| cell(at as u64 + 1, 99));
-    format!("{} | {sick} | {healthy}", cell(ALL, 100))
-}
-
-/// Returns the share of failures, rounded up, and a percentile of the latency of all requests.
-fn summarize(requests: &[&Request], percentile: usize) -> String {
-    let mut latencies = Vec::from_iter(requests.iter().map(|request| request.returned - request.called));
-    latencies.sort_unstable();
-    let Some(rank) = (latencies.len() * percentile).div_ceil(100).checked_sub(1) else {
-        return "no requests".into();
-    };
-    let failed = (100 * requests.iter().filter(|request| !request.is_ok).count()).div_ceil(requests.len());
-    match latencies[rank] {
-        ms @ ..1000 => format!("{failed} %, {ms} ms"),
-        ms => format!("{failed} %, {:.1} s", ms as f64 / 1000.0),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn single_failure_is_not_rounded_away() {
-        let request =
-            |returned| Request { member: ALL, kind: "put", called: 0, returned, is_ok: returned < 1000 };
-        let requests = Vec::from_iter((1..=1000).map(request));
-        assert_eq!(summarize(&Vec::from_iter(&requests), 99), "1 %, 990 ms");
-        assert_eq!(summarize(&Vec::from_iter(&requests), 100), "1 %, 1.0 s");
-    }
 }

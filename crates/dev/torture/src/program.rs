@@ -35,20 +35,13 @@ impl Program {
     }
 
     /// Returns the environment variables that configure this program in a cluster of `programs`.
-    pub fn variables(
-        &self,
-        programs: &[Program],
-        lived: &Lived,
-        has_short_log: bool,
-    ) -> Vec<(String, String)> {
+    pub fn variables(&self, programs: &[Program], lived: &Lived) -> Vec<(String, String)> {
         let mut variables = Vec::new();
         let mut set = |name: &str, value: &str| variables.push((format!("ETCD_{name}"), value.to_owned()));
-        if has_short_log {
-            // A member that is down for a few seconds needs a snapshot.
-            let prefix = if self.go_minor == Some(5) { "EXPERIMENTAL_" } else { "" };
-            set("SNAPSHOT_COUNT", "200");
-            set(&format!("{prefix}SNAPSHOT_CATCHUP_ENTRIES"), "200");
-        }
+        // A member that is down for a few seconds needs a snapshot.
+        let prefix = if self.go_minor == Some(5) { "EXPERIMENTAL_" } else { "" };
+        set("SNAPSHOT_COUNT", "200");
+        set(&format!("{prefix}SNAPSHOT_CATCHUP_ENTRIES"), "200");
         if self.is_balsa() {
             set("AUTO_REPAIR", "true");
             set("PREFIX_QUOTA", &format!("{}=2MB", crate::load::FLOOD));
@@ -88,7 +81,7 @@ mod tests {
     fn only_balsa_emulates_the_version_of_go_etcd() {
         let emulated = |versions: [Option<u32>; 2]| {
             let programs = versions.map(program);
-            let mut variables = programs[0].variables(&programs, &Lived::default(), true).into_iter();
+            let mut variables = programs[0].variables(&programs, &Lived::default()).into_iter();
             variables.find(|(name, _)| name == "ETCD_EMULATED_VERSION").map(|(_, value)| value)
         };
         assert_eq!(emulated([BALSA, Some(5)]).as_deref(), Some("3.5"));

@@ -25,8 +25,6 @@ pub fn now_ms() -> u64 {
 pub struct Record {
     /// Each request with the text of its error. Members count from 1 here and in `periods`, like their names.
     pub requests: Vec<(Request, String)>,
-    /// The same for the requests of `meter`.
-    pub measured: Vec<(Request, String)>,
     pub registers: [Vec<linearizability::Call>; REGISTERS],
     pub leases: BTreeMap<i64, Lease>,
     /// The keys that are written once, with their values.

@@ -27,8 +27,9 @@ const LEGEND: &str = "<p>Each request is drawn at the time of its call and the h
     member of a healthy majority during faults. Point at a cross, bar or triangle for details.</p>";
 
 /// Prints the result and writes it to `out`. After a violation, also keeps the logs and the data.
-pub fn write(record: &Record, options: &Options, out: &Path) -> Result {
-    let replay = format!("cargo xtask torture {}", options.round_args(options.row()).join(" "));
+/// `args` repeat the round.
+pub fn write(record: &Record, options: &Options, args: &[String], out: &Path) -> Result {
+    let replay = format!("cargo xtask torture {}", args.join(" "));
     let timeline = out.join("timeline.html");
     std::fs::write(&timeline, page(record, options.members(), &replay))?;
     std::fs::write(out.join("records.jsonl"), records(record)?)?;
@@ -80,7 +81,7 @@ fn records(record: &Record) -> Result<String> {
     lines.extend(record.events.iter().map(
         |(at, member, text)| json!({"type": "event", "member": member + 1, "from_ms": at, "text": text}),
     ));
-    lines.extend(record.requests.iter().chain(&record.measured).map(|(request, error)| {
+    lines.extend(record.requests.iter().map(|(request, error)| {
         json!({"type": "request", "kind": request.kind, "member": request.member,
             "from_ms": request.called, "to_ms": request.returned, "ok": request.is_ok, "text": error})
     }));

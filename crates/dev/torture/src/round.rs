@@ -1,5 +1,5 @@
 //! One round: a new cluster under load, episodes of faults, and the checks at the end.
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -16,21 +16,25 @@ use crate::options::Options;
 use crate::plan::{self, Episode};
 use crate::program::memory_limit_bytes;
 use crate::record::{Record, now_ms};
+use crate::rounds::{Plan, Settings};
 use crate::sandbox::{self, DIR};
-use crate::table::{self, Row};
-use crate::{Result, load, meter, network, report};
+use crate::{Result, load, network, report};
 
 const TICK: Duration = Duration::from_millis(100);
 /// Time for all members to recover without faults. On a busy machine, a repair takes up to a minute.
 const RECOVERY_MS: u64 = 180_000;
-const LARGE_BYTES: usize = 1_100_000;
-/// The large values of a measurement fill several packets, but do not delay other requests.
-const MEASURED_LARGE_BYTES: usize = 5000;
 
 /// Runs a round inside the sandbox, and returns whether it passed.
-pub fn run(options: &Options) -> Result<bool> {
+pub fn run(options: &Options, settings: &Settings) -> Result<bool> {
+    let mut kinds = Vec::new();
+    for &kind in &settings.kinds {
+        match settings.unmet_requirement(kind, options) {
+            Some(reason) => println!("  not tested: {} {reason}", kind.name()),
+            None => kinds.push(kind),
+        }
+    }
+
     sandbox::mount()?;
-    let (count, kinds) = (options.members(), options.possible_kinds());
     let balsa = options.programs.iter().find(|program| program.is_balsa());
     let etcdutl = balsa.map(|balsa| balsa.path.with_file_name("etcdutl"));
     if let Some(etcdutl) = &etcdutl {
@@ -41,25 +45,24 @@ pub fn run(options: &Options) -> Result<bool> {
     // All programs must be able to read what the past leaves.
     let oldest = options.programs.iter().min_by_key(|program| program.go_minor.unwrap_or(7));
     let setup = Setup::lived(&oldest.unwrap_or(&options.programs[0]).path, &lived, Path::new(DIR));
-    let machines = Machines::create(Setup { flags: options.member_flags.clone(), ..setup }, options.fs)?;
+    let machines = Machines::create(Setup { flags: options.member_flags.clone(), ..setup }, settings.fs)?;
     network::apply(&[])?;
     if etcdutl.is_some() {
         machines.cluster.give_to_members(&Path::new(DIR).join("backup.key"))?;
     }
 
     let mut rng = Rng::with_seed(options.seed);
-    let episodes = if options.is_tour {
-        plan::tour(&mut rng, &kinds, count)
-    } else {
-        plan::random(&mut rng, &kinds, count, options.seconds)
+    let episodes = match settings.plan {
+        Plan::Random { seconds } => plan::random(&mut rng, &kinds, options.members(), seconds),
+        Plan::Tour => plan::tour(&mut rng, &kinds, options.members()),
     };
-    let out = create_out_dir(options)?;
+    let out = options.create_out_dir()?;
     let clients = Clients::new(&machines.cluster)?;
     let record = Mutex::new(Record::default());
     record.lock().acknowledged.extend(machines.cluster.old_keys.clone());
     let members = Members::new(machines, options, &clients, &record);
     let round = Round { members, clients: &clients, record: &record, has_backup: etcdutl.is_some() };
-    let result = round.run(options.row(), episodes, &mut rng);
+    let result = round.run(episodes, &mut rng);
 
     let mut record = record.into_inner();
     record.violations.extend(result.err().map(|error| error.to_string()));
@@ -72,7 +75,7 @@ pub fn run(options: &Options) -> Result<bool> {
             record.violations.push(format!("a member exceeded --memory-limit-bytes={limit_bytes}"));
         }
     }
-    report::write(&record, options, &out)?;
+    report::write(&record, options, &settings.args(options), &out)?;
     Ok(record.violations.is_empty())
 }
 
@@ -94,14 +97,6 @@ fn backup(etcdutl: &Path, args: &[&str]) -> Result<String> {
     )
 }
 
-/// Creates a new directory, so that a replay does not overwrite the logs of a failure.
-pub fn create_out_dir(options: &Options) -> Result<PathBuf> {
-    let mut dirs = (1..u32::MAX).map(|run| options.out.join(format!("{}-{run}", options.seed)));
-    let dir = dirs.find(|dir| !dir.exists()).ok_or("choose another --out")?;
-    std::fs::create_dir_all(&dir).map_err(|e| format!("{}: {e}; choose another --out", dir.display()))?;
-    Ok(dir)
-}
-
 struct Round<'a> {
     members: Members<'a>,
     clients: &'a Clients,
@@ -111,15 +106,12 @@ struct Round<'a> {
 
 impl<'a> Round<'a> {
     /// Returns the violation that ended the round early. The members are killed in any case.
-    fn run(mut self, row: Option<&Row>, episodes: Vec<Episode>, rng: &mut Rng) -> Result {
+    fn run(mut self, episodes: Vec<Episode>, rng: &mut Rng) -> Result {
         let clients = self.clients;
         self.eventually("the cluster did not start", Members::check_recovered)?;
         self.eventually("the first put failed", |_| clients.call(0, |c| c.put(put(CANARY.0, CANARY.1, 0))))?;
         self.record.lock().acknowledged.insert(CANARY.0.into(), CANARY.1.into());
-        match row {
-            Some(row) => self.measure(row, rng)?,
-            None => self.torture(episodes, rng)?,
-        }
+        self.torture(episodes, rng)?;
         self.eventually("leases did not end", |_| {
             match clients.call(0, |c| c.range(prefix(load::LEASED)))?.count {
                 0 => Ok(()),
@@ -138,41 +130,12 @@ impl<'a> Round<'a> {
     fn torture(&mut self, episodes: Vec<Episode>, rng: &mut Rng) -> Result {
         let is_done = AtomicBool::new(false);
         std::thread::scope(|scope| {
-            load::start(scope, self.clients, self.record, &is_done, LARGE_BYTES, rng);
+            load::start(scope, self.clients, self.record, &is_done, rng);
             let result =
                 self.calm().and_then(|()| episodes.into_iter().try_for_each(|faults| self.episode(faults)));
             is_done.store(true, Ordering::Relaxed);
             result
         })
-    }
-
-    /// Injects the fault of a row of the table, and prints its cells.
-    fn measure(&mut self, row: &Row, rng: &mut Rng) -> Result {
-        let (clients, record, is_done) = (self.clients, self.record, AtomicBool::new(false));
-        let (leader, start) = std::thread::scope(|scope| {
-            load::start(scope, clients, record, &is_done, MEASURED_LARGE_BYTES, rng);
-            let meter = scope.spawn(|| {
-                clients.runtime.block_on(meter::run(clients, meter::TABLE_INTERVAL, record, &is_done))
-            });
-            let result = self.calm().and_then(|()| {
-                let (leader, start) = (self.members.leader, now_ms());
-                self.episode(row.episode())?;
-                // An episode without faults ends early.
-                while now_ms() < start + row.seconds * 1000 {
-                    self.tick()?;
-                }
-                Ok((leader, start))
-            });
-            is_done.store(true, Ordering::Relaxed);
-            meter.join().map_err(|_| "a thread panicked")?.and(result)
-        })?;
-        let members = [row.sick, table::HEALTHY].map(|at| (leader + at) % clients.count());
-        println!(
-            "{}{}",
-            table::CELLS,
-            meter::cells(&record.lock(), &(start..start + row.seconds * 1000), members)
-        );
-        Ok(())
     }
 
     fn episode(&mut self, mut faults: Episode) -> Result {

@@ -3,7 +3,7 @@ use std::process::Command;
 
 use cluster::process;
 
-use crate::Result;
+use crate::{Result, VIOLATION};
 
 /// Directory for the files of a round. It is in memory, and invisible from outside.
 pub const DIR: &str = "/run/torture";
@@ -52,6 +52,15 @@ pub fn command() -> Result<Command> {
         }
     }
     Ok(command)
+}
+
+/// Runs a [`command`], and returns false if it has found a violation. Fails if it could not run.
+pub fn passes(command: &mut Command) -> Result<bool> {
+    let status = command.status()?;
+    if status.success() || status.code() == Some(VIOLATION.into()) {
+        return Ok(status.success());
+    }
+    Err(format!("the sandbox has ended with {status}; see the message above").into())
 }
 
 pub fn is_inside() -> bool {

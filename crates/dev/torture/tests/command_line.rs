@@ -4,20 +4,23 @@ use cluster::process;
 #[test]
 fn wrong_flags_are_refused_with_the_valid_values() {
     for (flag, advice) in [
-        ("--members=4", "1, 3 or 5"),
-        ("--lived=old", "choose from young"),
-        ("--fs=fat", "ext4"),
-        ("--faults=fire", "hung-wal"),
-        ("--cell=fire", "unknown cell"),
-        ("--jobs=4", "--sweep"),
-        ("--mistakes=wipe", "--careless"),
-        ("--careless=1 --mistakes=fire", "unknown mistake"),
-        ("--upgrade=missing", "name a server with --upgrade"),
-        ("--upgrade=missing --tour", "does not apply"),
-        ("--events=rollout", "needs --products"),
-        ("--products --product=fire", "choose from milvus"),
-        ("--products --members=5", "does not apply"),
-        ("--fast", "--help"),
+        ("rounds --members=4", "1 or 3 or 5 members"),
+        ("rounds --lived=old", "choose from young"),
+        ("rounds --fs=fat", "ext4"),
+        ("rounds --seconds=301", "use --minutes"),
+        ("rounds 60", "only flags"),
+        ("tour --faults=fire", "hung-wal"),
+        ("tour --seconds=5", "unknown flag: --seconds"),
+        ("sweep --other=missing", "name a server with --other"),
+        ("careless --mistakes=fire", "unknown mistake"),
+        ("careless --jobs=0", "at least 1"),
+        ("upgrade", "\"from\" not set"),
+        ("upgrade --from=missing", "name a server with --from"),
+        ("products --product=fire", "choose from milvus"),
+        ("products --members=5", "unknown flag: --members"),
+        ("drill --incidents=fire", "unknown incident"),
+        ("--minutes=60", "torture [command]"),
+        ("fast", "--help"),
     ] {
         let output =
             process::output(process::command(env!("CARGO_BIN_EXE_torture")).args(flag.split(' ')), "")

@@ -23,7 +23,6 @@ fn main() -> std::process::ExitCode {
         "bench" => bench::run(std::env::args().skip(2)),
         "cluster" => cluster::run(std::env::args().skip(2)),
         "dist" => dist::run(std::env::args().skip(2)),
-        "drill" => torture::run(["--drill".to_owned()].into_iter().chain(std::env::args().skip(2))),
         "notices" => dist::print_notices(),
         "mutants" => mutants::run(std::env::args().skip(2)),
         "pgo" => pgo::run(std::env::args().skip(2)),
@@ -33,7 +32,7 @@ fn main() -> std::process::ExitCode {
         "tidy" => tidy::run(),
         "torture" => torture::run(std::env::args().skip(2)),
         _ => Err(
-            "tasks: bench, cluster, dist, drill, mutants, notices, pgo, quick, sim, soak, tidy, torture; cargo generate, cargo kubernetes-schema"
+            "tasks: bench, cluster, dist, mutants, notices, pgo, quick, sim, soak, tidy, torture; cargo generate, cargo kubernetes-schema"
                 .into(),
         ),
     };

@@ -18,11 +18,11 @@ const KEY_FILE: &str = "/run/backup.key";
 
 /// Turns the backup on. The settings are variables, because Go etcd would refuse the flags.
 pub fn configure(chain: &mut Chain) -> Result {
-    chain.shell(&format!("mkdir {EXPORT} {MOUNTS} && mount -t tmpfs mounts {MOUNTS}"))?;
-    chain.shell(&format!("mkdir {SHARE} && mount -o remount,ro {MOUNTS}"))?;
+    chain.site.shell(&format!("mkdir {EXPORT} {MOUNTS} && mount -t tmpfs mounts {MOUNTS}"))?;
+    chain.site.shell(&format!("mkdir {SHARE} && mount -o remount,ro {MOUNTS}"))?;
     mount_share()?;
 
-    chain.shell(&format!("etcdutl backup keygen {KEY_FILE}"))?;
+    chain.site.shell(&format!("etcdutl backup keygen {KEY_FILE}"))?;
     for path in [SHARE, KEY_FILE] {
         chain.cluster.give_to_members(Path::new(path))?;
     }
@@ -56,7 +56,7 @@ pub fn await_upload(chain: &Chain, member: &Member) -> Result<u64> {
         // Each attempt writes, because the log does not show a write that is part of a base.
         chain.ctl_on(member, &format!("put {marker} 1"))?;
         let seconds = start.elapsed().as_secs() + 2;
-        let changes = chain.shell(&format!(
+        let changes = chain.site.shell(&format!(
             "etcdutl backup log {} --prefix={marker} --since={seconds}s -w json",
             access()
         ))?;

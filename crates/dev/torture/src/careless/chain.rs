@@ -1,16 +1,15 @@
 //! The machines of a chain, what is known about their files, and the checks after each mistake.
-use std::fs::File;
-use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use cluster::lived::Trait;
 use cluster::{Cluster, Member, Setup, process};
 
 use super::backup;
+use crate::Result;
 use crate::options::Options;
 use crate::sandbox::{self, DIR};
-use crate::{Result, machines, round};
+use crate::site::{self, Site};
 
 /// Prefix of the keys that must not get lost.
 pub const PREFIX: &str = "/careless/";
@@ -25,25 +24,23 @@ pub struct Chain {
     pub machines: Vec<Option<usize>>,
     /// The acknowledged keys of each history.
     histories: Vec<Vec<String>>,
-    pub balsa: PathBuf,
     pub rng: fastrand::Rng,
-    pub out: PathBuf,
+    pub site: Site,
 }
 
 impl Chain {
     pub fn start(options: &Options) -> Result<Chain> {
-        sandbox::mount()?;
-        let (balsa, mut lived) = (options.programs[0].path.clone(), options.lived());
+        let mut site = Site::enter(options, options.create_out_dir()?)?;
+        let mut lived = options.lived();
         lived.insert(Trait::Supervised);
-        let (out, count) = (round::create_out_dir(options)?, lived.members());
+        let count = lived.members();
         let setup =
-            Setup { flags: options.member_flags.clone(), ..Setup::lived(&balsa, &lived, Path::new(DIR)) };
-        let cluster = machines::without_disk_faults(setup, &out)?;
+            Setup { flags: options.member_flags.clone(), ..Setup::lived(&site.etcd, &lived, Path::new(DIR)) };
+        let cluster = site.create_cluster(setup)?;
 
         // The traits were drawn from the seed itself.
         let rng = fastrand::Rng::with_seed(!options.seed);
-        let mut chain =
-            Chain { cluster, machines: vec![Some(0); count], histories: Vec::new(), balsa, rng, out };
+        let mut chain = Chain { cluster, machines: vec![Some(0); count], histories: Vec::new(), rng, site };
         backup::configure(&mut chain)?;
         chain.cluster.start_all()?;
         chain.begin_history(&["/careless/saved"]);
@@ -80,7 +77,7 @@ impl Chain {
     /// Runs `etcdctl` on the host of a member, with only that endpoint.
     pub fn ctl_on(&self, member: &Member, line: &str) -> Result<String> {
         let mut command = process::command(&member.wrapper[0]);
-        command.args(&member.wrapper[1..]).arg(self.balsa.with_file_name("etcdctl"));
+        command.args(&member.wrapper[1..]).arg(self.site.etcd.with_file_name("etcdctl"));
         command.envs(self.cluster.client_variables()).env("ETCDCTL_ENDPOINTS", member.client_url());
         sandbox::output(command.args(["--dial-timeout=1s", "--command-timeout=1s"]).args(line.split(' ')), "")
     }
@@ -96,25 +93,9 @@ impl Chain {
         })
     }
 
-    /// Runs a line in the operator's shell, and adds it to the transcript with its output.
-    pub fn shell(&self, line: &str) -> Result<String> {
-        let path = format!("{}:{}", self.balsa.with_file_name("").display(), std::env::var("PATH")?);
-        let mut command = process::command("sh");
-        command.args(["-c", line]).current_dir(DIR).env("PATH", path).env("TMPDIR", "/run");
-        let result = sandbox::output(command.envs(self.cluster.client_variables()), "");
-
-        let mut transcript = File::options().append(true).create(true).open(self.out.join("operator.txt"))?;
-        writeln!(
-            transcript,
-            "$ {line}\n{}",
-            result.as_ref().map_or_else(ToString::to_string, String::clone)
-        )?;
-        result
-    }
-
     /// Returns the report of `diagnostic`, whatever it finds.
     pub fn diagnose(&self) -> Result<String> {
-        self.shell("etcdctl diagnostic --dial-timeout=1s --command-timeout=3s || true")
+        self.site.shell("etcdctl diagnostic --dial-timeout=1s --command-timeout=3s || true")
     }
 
     /// Writes a new key through a member that must serve.
@@ -152,9 +133,9 @@ impl Chain {
     pub fn switch_to_balsa(&mut self, hosts: &[usize]) -> Result {
         for &at in hosts {
             let member = &mut self.cluster.members[at];
-            if member.program != self.balsa {
+            if member.program != self.site.etcd {
                 member.stop()?;
-                member.program.clone_from(&self.balsa);
+                member.program.clone_from(&self.site.etcd);
                 self.cluster.restart(at)?;
             }
         }
@@ -166,7 +147,8 @@ impl Chain {
         let (_, mut hosts) = self.intact_quorum()?;
         hosts.retain(|host| self.ctl(*host, "get /").is_ok());
         let is_quorum = 2 * hosts.len() > self.machines.len();
-        (is_quorum && hosts.contains(&at) && self.cluster.members[at].program == self.balsa).then_some(hosts)
+        (is_quorum && hosts.contains(&at) && self.cluster.members[at].program == self.site.etcd)
+            .then_some(hosts)
     }
 
     /// Returns the history of which a quorum has intact files, and those machines.
@@ -220,7 +202,7 @@ impl Chain {
         for (at, old, logged) in before {
             let member = &self.cluster.members[at];
             let log = String::from_utf8_lossy(&std::fs::read(&member.log)?[logged..]).into_owned();
-            let is_refused = member.program == self.balsa && !log.contains("serving peer traffic");
+            let is_refused = member.program == self.site.etcd && !log.contains("serving peer traffic");
             let new = files(member);
             let is_kept = |(path, inode, len): &&(PathBuf, u64, u64)| {
                 new.iter().any(|now| (&now.0, now.1) == (path, *inode) && now.2 >= *len)
@@ -257,7 +239,7 @@ impl Chain {
             for (other, _) in &written {
                 let member = &self.cluster.members[*other];
                 // Only the member that is called can notice, and Go etcd does not.
-                if member.program != self.balsa || !list.contains(&member.peer_url()) {
+                if member.program != self.site.etcd || !list.contains(&member.peer_url()) {
                     continue;
                 }
                 patiently(|| match self.ctl(*other, &format!("get {key}")) {
@@ -287,13 +269,7 @@ impl Chain {
 
 /// Repeats an attempt until it succeeds, or the operator gives up.
 pub fn patiently<T>(attempt: impl Fn() -> Result<T>) -> Result<T> {
-    let start = Instant::now();
-    loop {
-        match attempt() {
-            Err(_) if start.elapsed() < PATIENCE => std::thread::sleep(Duration::from_millis(500)),
-            result => return result,
-        }
-    }
+    site::retry(PATIENCE, Duration::from_millis(500), attempt)
 }
 
 /// Returns the files of a member that have data, with their inodes and lengths.

@@ -44,7 +44,7 @@ fn lose_newest(chain: &mut Chain, hosts: &[usize]) -> Result {
 fn damage_only_member(chain: &mut Chain, best: &BestCopy) -> Result {
     chain.cluster.members[0].kill();
     let dir = chain.cluster.members[0].data_dir.display();
-    chain.shell(&format!("dd if=/dev/zero of={dir}/member/snap/db bs=4096 count=2 conv=notrunc"))?;
+    chain.site.shell(&format!("dd if=/dev/zero of={dir}/member/snap/db bs=4096 count=2 conv=notrunc"))?;
 
     let command = rescue::logged_command(chain, 0, "etcdutl salvage")?;
     match best.rescue(chain, &command) {
@@ -95,11 +95,11 @@ fn rebuild_machines(chain: &mut Chain) -> Result {
     for at in chain.all() {
         let member = &mut chain.cluster.members[at];
         member.erase()?;
-        member.program.clone_from(&chain.balsa);
+        member.program.clone_from(&chain.site.etcd);
         member.joins = false;
         member.initial_cluster = None;
         let dir = member.data_dir.display().to_string();
-        chain.shell(&format!("rm -rf '{dir}'/before-recover-*"))?;
+        chain.site.shell(&format!("rm -rf '{dir}'/before-recover-*"))?;
     }
     Ok(())
 }

@@ -74,9 +74,10 @@ fn mount_late(chain: &mut Chain, at: usize, is_only_log: bool) -> Result<bool> {
 
 fn restore(chain: &mut Chain, hosts: &[usize]) -> Result<bool> {
     // Go etcd does not take its members from a restore by 3.4.
-    let oldest = if chain.cluster.members.iter().all(|member| member.program == chain.balsa) { 4 } else { 5 };
+    let oldest =
+        if chain.cluster.members.iter().all(|member| member.program == chain.site.etcd) { 4 } else { 5 };
     let tool = Release::Go(chain.rng.u32(oldest..=9)).find();
-    let tool = tool.map_or(chain.balsa.with_file_name("etcdutl"), |release| {
+    let tool = tool.map_or(chain.site.etcd.with_file_name("etcdutl"), |release| {
         if release.etcdutl.exists() { release.etcdutl } else { release.etcdctl }
     });
     let history = chain.begin_history(&["/careless/saved"]);
@@ -159,7 +160,7 @@ fn switch(chain: &mut Chain, at: usize) -> Result<bool> {
     }
     let member = &mut chain.cluster.members[at];
     member.stop()?;
-    member.program = if member.program == chain.balsa { go.etcd } else { chain.balsa.clone() };
+    member.program = if member.program == chain.site.etcd { go.etcd } else { chain.site.etcd.clone() };
     chain.start_members(&[at])?;
     Ok(true)
 }

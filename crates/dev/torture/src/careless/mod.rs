@@ -10,22 +10,38 @@ mod restore_drill;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Instant;
 
+use cli::Flags;
+use cli::Kind::{List, Uint};
+use cli::flag::flag;
 use cluster::reference::Release;
 use parking_lot::Mutex;
 
 use self::chain::Chain;
-pub use self::disasters::DISASTERS;
-use self::disasters::Disaster;
-pub use self::mistakes::MISTAKES;
-use self::mistakes::Mistake;
-use crate::options::Options;
-use crate::{Result, sandbox};
+use self::disasters::{DISASTERS, Disaster};
+use self::mistakes::{MISTAKES, Mistake};
+use crate::options::{self, LIVED, MEMBER_FLAGS, MEMBERS, Options, Requirements, SEED};
+use crate::{Command, Mode, Result, sandbox};
 
-#[derive(Clone)]
-pub struct Settings {
+pub static COMMAND: Command = Command {
+    usage: "careless",
+    about: "Makes chains of an operator's mistakes, each ended by a disaster and its rescue",
+    flags: &[
+        flag("chains", Uint, "1", "number of chains"),
+        flag("jobs", Uint, "5", "chains that run side by side"),
+        flag("mistakes", List, "", "these mistakes in order, and a disaster (default: drawn from the seed)"),
+        SEED,
+        MEMBERS,
+        LIVED,
+        MEMBER_FLAGS,
+    ],
+    run: Some(Mode { run, print_names }),
+    ..Command::DEFAULTS
+};
+
+struct Settings {
     chains: u64,
     /// Chains mostly wait, so several run at a time.
-    jobs: u64,
+    jobs: usize,
     /// `None` if the seed decides.
     mistakes: Option<Vec<(&'static str, Mistake)>>,
     /// `None` if the seed decides.
@@ -33,8 +49,11 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// `names` are those of mistakes. The last one may be that of a disaster.
-    pub fn new(chains: u64, jobs: u64, names: &[String]) -> Result<Settings> {
+    fn new(flags: &Flags) -> Result<Settings> {
+        let chains = options::count(flags, "chains")?.try_into()?;
+        let jobs = options::count(flags, "jobs")?;
+        // The last name may be that of a disaster.
+        let names = flags.list("mistakes");
         let disaster =
             DISASTERS.into_iter().find(|(known, _)| names.last().is_some_and(|name| name == known));
         let mut mistakes = Vec::new();
@@ -46,8 +65,14 @@ impl Settings {
     }
 }
 
-/// Returns whether all chains have passed.
-pub fn run(options: &Options, settings: &Settings) -> Result<bool> {
+fn print_names() {
+    println!("\nMistakes:\n  {}", MISTAKES.map(|(name, _)| name).join(", "));
+    println!("\nDisasters:\n  {}", DISASTERS.map(|(name, _)| name).join(", "));
+}
+
+fn run(flags: &Flags) -> Result<bool> {
+    let settings = &Settings::new(flags)?;
+    let options = &Options::new(flags, Vec::new(), Requirements::DEFAULT)?;
     if sandbox::is_inside() {
         return run_chain(options, settings);
     }
@@ -83,7 +108,7 @@ fn run_chain(options: &Options, settings: &Settings) -> Result<bool> {
     let verdict = match &outcome {
         Ok(true) => "passed".into(),
         Ok(false) => "passed; no quorum was left intact".into(),
-        Err(problem) => format!("FAILED: {problem}; logs: {}", chain.out.display()),
+        Err(problem) => format!("FAILED: {problem}; logs: {}", chain.site.out.display()),
     };
     let seconds = start.elapsed().as_secs();
     println!("seed {} ({}), {seconds} s: {}: {verdict}", options.seed, options.lived(), story.join(", "));

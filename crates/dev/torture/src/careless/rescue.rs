@@ -33,9 +33,9 @@ impl BestCopy {
 
     /// Runs a command, answers its questions, and returns its output.
     pub fn rescue(&self, chain: &Chain, command: &str) -> Result<String> {
-        match chain.shell(&format!("echo y | {command}")) {
+        match chain.site.shell(&format!("echo y | {command}")) {
             Err(error) if error.to_string().contains("with --timeline") => {
-                chain.shell(&format!("echo y | {command} --timeline={}", self.timeline))
+                chain.site.shell(&format!("echo y | {command} --timeline={}", self.timeline))
             }
             result => result,
         }
@@ -90,11 +90,11 @@ pub fn recover(chain: &mut Chain, best: &BestCopy) -> Result<String> {
 pub fn undo(chain: &Chain, output: &str) -> Result {
     if let Ok(old_log) = between(output, "The old log is in ", ". ") {
         let wal_dir = between(output, "replace the files in ", " with those")?;
-        chain.shell(&format!("find '{wal_dir}' -type f -delete && mv '{old_log}'/* '{wal_dir}'"))?;
+        chain.site.shell(&format!("find '{wal_dir}' -type f -delete && mv '{old_log}'/* '{wal_dir}'"))?;
     }
     let kept = between(output, "stop the member, and put ", " in the place of ")?;
     let place = between(output, " in the place of ", ".\n")?;
-    chain.shell(&format!("rm -r '{place}' && mv '{kept}' '{place}'")).map(drop)
+    chain.site.shell(&format!("rm -r '{place}' && mv '{kept}' '{place}'")).map(drop)
 }
 
 /// Starts a member that cannot serve, and returns the command of `tool` that its log recommends. Kills the member.

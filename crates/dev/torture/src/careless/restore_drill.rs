@@ -14,7 +14,9 @@ const NAMESPACE: &str = "drill";
 /// Restores the backup of the member `at` on a spare machine, tries the result, and discards it.
 pub fn run(chain: &Chain, at: usize) -> Result {
     let best = BestCopy::in_backup(chain, at)?;
-    chain.shell(&format!("mkdir {DIR} && ip netns add {NAMESPACE} && ip -n {NAMESPACE} link set lo up"))?;
+    chain
+        .site
+        .shell(&format!("mkdir {DIR} && ip netns add {NAMESPACE} && ip -n {NAMESPACE} link set lo up"))?;
     chain.cluster.give_to_members(Path::new(DIR))?;
 
     let mut copies = Vec::new();
@@ -32,14 +34,14 @@ pub fn run(chain: &Chain, at: usize) -> Result {
     backup::await_upload(chain, &copies[0])?;
 
     drop(copies);
-    chain.shell(&format!("rm -r {DIR} && ip netns delete {NAMESPACE}")).map(drop)
+    chain.site.shell(&format!("rm -r {DIR} && ip netns delete {NAMESPACE}")).map(drop)
 }
 
 /// Returns a member on the spare machine with the address and the settings of `original`.
 fn install(chain: &Chain, original: &Member) -> Result<Member> {
     // Peers check the source address against the certificate, and all certificates cover 127.0.0.1.
     sandbox::run(&format!("ip -n {NAMESPACE} route add local {} dev lo src 127.0.0.1", original.address))?;
-    let mut copy = Member::new(&chain.balsa, &Path::new(DIR).join(&original.name), original.ports);
+    let mut copy = Member::new(&chain.site.etcd, &Path::new(DIR).join(&original.name), original.ports);
     copy.place(&Host { namespace: Path::new("/run/netns").join(NAMESPACE), address: original.address });
     copy.log = original.log.with_extension("drill.log");
     copy.initial_cluster = Some(chain.cluster.initial());

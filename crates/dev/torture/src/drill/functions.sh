@@ -1,5 +1,5 @@
 # The environment of each command of a drill. $ns is the namespace of its incident.
-export PATH="$BIN:$PATH" HOME="$PWD" TMPDIR="$PWD" KUBECONFIG="$PWD/kubeconfig"
+export HOME="$PWD" TMPDIR="$PWD" KUBECONFIG="$PWD/kubeconfig"
 unset HTTPS_PROXY https_proxy
 backup="--backup-url=file://$PWD/share/etcd --backup-key-file=backup.key"
 

@@ -1,24 +1,22 @@
 //! Three members with the settings of the manual, a control plane on them, and the shell of their operator.
-use std::fs::File;
-use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use cluster::{Cluster, Process, Setup, process};
+use cluster::{Cluster, Process, Setup};
 use parking_lot::Mutex;
 
 use crate::options::Options;
-use crate::sandbox::{self, DIR};
-use crate::{Result, machines, round};
+use crate::sandbox::DIR;
+use crate::site::{self, Site};
+use crate::{Result, round};
 
 const FUNCTIONS: &str = include_str!("functions.sh");
 const PATIENCE: Duration = Duration::from_secs(150);
 
 pub struct Kubernetes {
     pub cluster: Mutex<Cluster>,
-    pub out: PathBuf,
-    bin: PathBuf,
+    pub site: Site,
     control_plane: Mutex<Vec<Process>>,
 }
 
@@ -30,24 +28,17 @@ pub struct Shell<'a> {
 
 impl Kubernetes {
     pub fn start(options: &Options) -> Result<Kubernetes> {
-        sandbox::mount()?;
-        let (etcd, lived) = (&options.programs[0].path, options.lived());
-        let out = round::create_out_dir(options)?;
+        let mut site = Site::enter(options, options.create_out_dir()?)?;
         // The quota and the interval are small, so that incidents take seconds.
         let settings = format!(
             "--auto-repair --prefix-quota=/registry/**/=25% --quota-backend-bytes=100000000 \
              --backup-url=file://{DIR}/share/etcd --backup-key-file={DIR}/backup.key --backup-interval=1s"
         );
         let flags = settings.split(' ').map(String::from).chain(options.member_flags.clone()).collect();
-        let setup = Setup { flags, ..Setup::lived(etcd, &lived, Path::new(DIR)) };
-        let cluster = machines::without_disk_faults(setup, &out)?;
+        let setup = Setup { flags, ..Setup::lived(&site.etcd, &options.lived(), Path::new(DIR)) };
+        let cluster = site.create_cluster(setup)?;
 
-        let kubernetes = Kubernetes {
-            cluster: cluster.into(),
-            out,
-            bin: etcd.with_file_name(""),
-            control_plane: Mutex::default(),
-        };
+        let kubernetes = Kubernetes { cluster: cluster.into(), site, control_plane: Mutex::default() };
         let shell = kubernetes.shell("bystander");
         shell.run("prepare")?;
         kubernetes.cluster.lock().give_to_members(&Path::new(DIR).join("backup.key"))?;
@@ -71,7 +62,7 @@ impl Kubernetes {
         ] {
             running.push(Process::spawn_logged(
                 &mut shell.command(name),
-                &self.out.join(name).with_extension("log"),
+                &self.site.out.join(name).with_extension("log"),
             )?);
             shell.until(condition)?;
         }
@@ -116,39 +107,18 @@ impl Kubernetes {
 
 impl Shell<'_> {
     fn command(&self, script: &str) -> Command {
-        let mut command = process::command("sh");
-        command
-            .args(["-ec", "eval \"$FUNCTIONS\"; eval \"$0\"", script])
-            .current_dir(DIR)
-            .env("BIN", &self.kubernetes.bin);
-        command.envs([("FUNCTIONS", FUNCTIONS), ("ns", &self.name)]);
-        command.envs(self.kubernetes.cluster.lock().client_variables());
+        let mut command = self.kubernetes.site.command("set -e; eval \"$FUNCTIONS\"; eval \"$0\"");
+        command.arg(script).envs([("FUNCTIONS", FUNCTIONS), ("ns", &self.name)]);
         command
     }
 
     pub fn run(&self, script: &str) -> Result<String> {
-        let result = sandbox::output(&mut self.command(script), "");
-        let mut transcript = File::options()
-            .append(true)
-            .create(true)
-            .open(self.kubernetes.out.join(&self.name).with_extension("txt"))?;
-        writeln!(
-            transcript,
-            "$ {script}\n{}",
-            result.as_ref().map_or_else(ToString::to_string, String::clone)
-        )?;
-        result
+        self.kubernetes.site.transcribe(&self.name, script, &mut self.command(script))
     }
 
     /// Repeats a script until it succeeds.
     pub fn until(&self, script: &str) -> Result<String> {
-        let start = Instant::now();
-        loop {
-            match self.run(script) {
-                Err(_) if start.elapsed() < PATIENCE => std::thread::sleep(Duration::from_secs(2)),
-                result => return result,
-            }
-        }
+        site::retry(PATIENCE, Duration::from_secs(2), || self.run(script))
     }
 
     /// Runs a script until a line of its output contains `heading`, and then runs and confirms the command below that line.

@@ -6,20 +6,48 @@ mod kubernetes;
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
+use cli::Flags;
+use cli::Kind::List;
+use cli::flag::flag;
+use cluster::lived::Trait;
+
 use self::incidents::{INCIDENTS, Incident, PAIRS};
 use self::kubernetes::Kubernetes;
-use crate::options::Options;
-use crate::{Result, VIOLATION, sandbox};
+use crate::options::{LIVED, MEMBER_FLAGS, Options, Requirements, SEED};
+use crate::{Command, Mode, Result, sandbox};
+
+/// Kubernetes reaches the members with a certificate.
+const REQUIREMENTS: Requirements = Requirements { sizes: &[3], traits: &[Trait::Tls], excluded: &[] };
+
+pub static COMMAND: Command = Command {
+    usage: "drill",
+    about: "Stages incidents under Kubernetes, whose binaries must be in PATH",
+    flags: &[
+        flag("incidents", List, "", "only these, such as runaway,bad-apply+lost-share"),
+        SEED,
+        LIVED,
+        MEMBER_FLAGS,
+    ],
+    run: Some(Mode { run, print_names }),
+    ..Command::DEFAULTS
+};
+
+fn print_names() {
+    let names = Vec::from_iter(INCIDENTS.iter().map(|incident| incident.name));
+    println!("\nIncidents:\n  {}", names.join(", "));
+}
 
 /// Returns whether all acts have passed. An *act* is one incident, or several at once, joined by `+`.
-pub fn run(options: &Options, acts: &[String]) -> Result<bool> {
+fn run(flags: &Flags) -> Result<bool> {
+    let acts = flags.list("incidents");
     let alone = |is_outage| {
         INCIDENTS.iter().filter(move |incident| incident.is_outage == is_outage).map(|incident| incident.name)
     };
     let all = alone(false).chain(PAIRS).chain(alone(true)).map(String::from);
-    let names = if acts.is_empty() { all.collect() } else { acts.to_vec() };
+    let names = if acts.is_empty() { all.collect() } else { acts };
     let acts: Vec<Vec<&Incident>> =
         names.iter().map(|act| act.split('+').map(incidents::find).collect()).collect::<Result<_>>()?;
+    let options = &Options::new(flags, Vec::new(), REQUIREMENTS)?;
     if !sandbox::is_inside() {
         sandbox::check_requirements()?;
         for program in ["kube-apiserver", "kube-controller-manager", "kubectl"] {
@@ -30,10 +58,7 @@ pub fn run(options: &Options, acts: &[String]) -> Result<bool> {
         let mut command = sandbox::command()?;
         command.args(std::env::args_os().skip(1)).arg(format!("--seed={}", options.seed));
         command.arg(format!("--lived={}", options.lived()));
-        return match command.status()?.code() {
-            Some(code) if code == 0 || code == i32::from(VIOLATION) => Ok(code == 0),
-            _ => Err("the drill could not run; see the message above".into()),
-        };
+        return sandbox::passes(&mut command);
     }
     let (kubernetes, mut failed) = (Kubernetes::start(options)?, Vec::new());
     for (number, (name, act)) in names.iter().zip(acts).enumerate() {
@@ -46,7 +71,7 @@ pub fn run(options: &Options, acts: &[String]) -> Result<bool> {
         "passed: {} of {}; logs and transcripts: {}",
         names.len() - failed.len(),
         names.len(),
-        kubernetes.out.display()
+        kubernetes.site.out.display()
     );
     Ok(failed.is_empty())
 }

@@ -7,16 +7,18 @@ mod trial;
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{self, Child, Stdio};
 
+use cli::Flags;
+use cli::Kind::{List, Uint};
+use cli::flag::flag;
 use cluster::reference::Release;
 use parking_lot::Mutex;
 
-pub use self::events::EVENTS;
-use self::events::Event;
+use self::events::{EVENTS, Event};
 use self::judge::{Outcome, Run, SERVERS, Verdict};
-use crate::options::Options;
-use crate::{Result, round, sandbox};
+use crate::options::{self, Options, Requirements};
+use crate::{Command, Mode, Result, sandbox};
 
 const INSTALLER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../.ci/products");
 
@@ -27,63 +29,57 @@ pub struct Product {
     script: &'static str,
 }
 
-pub const PRODUCTS: [Product; 4] = [
+const PRODUCTS: [Product; 4] = [
     Product { name: "milvus", script: "run_milvus.py" },
     Product { name: "vault", script: "run_vault.py" },
     Product { name: "patroni-4.0.5", script: "run_patroni.py" },
     Product { name: "patroni", script: "run_patroni.py" },
 ];
 
-/// The flags of `--products`. The lists are never empty.
-#[derive(Clone)]
-pub struct Settings {
-    products: Vec<Product>,
-    events: Vec<Event>,
-    jobs: usize,
-}
+pub static COMMAND: Command = Command {
+    usage: "products",
+    about: "Compares real products on this build, the last release and Go etcd 3.7",
+    flags: &[
+        flag("product", List, "", "only these products"),
+        flag("events", List, "", "only these events"),
+        flag("jobs", Uint, "2", "events that run side by side"),
+    ],
+    run: Some(Mode { run, print_names }),
+    ..Command::DEFAULTS
+};
 
-impl Settings {
-    pub fn new(products: &[String], events: &[String], jobs: usize) -> Result<Settings> {
-        Ok(Settings {
-            products: select(&PRODUCTS, products, |product| product.name)?,
-            events: select(&EVENTS, events, |event| event.name)?,
-            jobs,
-        })
+fn print_names() {
+    println!("\nProducts:\n  {}\n\nEvents:", PRODUCTS.map(|product| product.name).join(", "));
+    for event in &EVENTS {
+        println!("  {:15}{}", event.name, event.text);
     }
-}
-
-/// Returns the items with these names, or all if there are no names.
-fn select<T: Copy>(all: &[T], names: &[String], name_of: fn(&T) -> &str) -> Result<Vec<T>> {
-    let known = Vec::from_iter(all.iter().map(name_of));
-    if let Some(name) = names.iter().find(|name| !known.contains(&name.as_str())) {
-        return Err(format!("{name:?} is unknown; choose from {}", known.join(", ")).into());
-    }
-    let is_selected = |item: &T| names.is_empty() || names.iter().any(|name| name == name_of(item));
-    Ok(all.iter().copied().filter(is_selected).collect())
 }
 
 /// Prints the table, and returns whether all cells were measured and have passed.
-pub fn run(options: &Options, settings: &Settings) -> Result<bool> {
+fn run(flags: &Flags) -> Result<bool> {
+    let products = options::select(&PRODUCTS, &flags.list("product"), |product| product.name)?;
+    let events = options::select(&EVENTS, &flags.list("events"), |event| event.name)?;
+    let jobs = options::count(flags, "jobs")?;
+    let options = &Options::new(flags, Vec::new(), Requirements::DEFAULT)?;
     if sandbox::is_inside() {
-        return trial::run(options, settings.events[0], &settings.products).map(|()| true);
+        return trial::run(options, events[0], &products).map(|()| true);
     }
     sandbox::check_requirements()?;
-    let find = |release: Release| release.find().map_err(|reason| format!("--products {reason}"));
+    let find = |release: Release| release.find().map_err(|reason| format!("the comparison {reason}"));
     let programs = [options.programs[0].path.clone(), find(Release::Balsa)?.etcd, find(Release::Go(7))?.etcd];
-    if !Command::new("bash").arg(INSTALLER).arg(packages_dir()?).status()?.success() {
+    if !process::Command::new("bash").arg(INSTALLER).arg(packages_dir()?).status()?.success() {
         return Err("the products could not be installed; see the message above".into());
     }
-    let comparison =
-        Comparison { programs, out: round::create_out_dir(options)?, start_lock: Mutex::new(()) };
+    let comparison = Comparison { programs, out: options.create_out_dir()?, start_lock: Mutex::new(()) };
     eprintln!("results are in {}", comparison.out.display());
 
     let mut cells = Vec::new();
-    for &event in &settings.events {
-        cells.extend(settings.products.iter().map(|&product| Cell { event, product, runs: Vec::new() }));
+    for &event in &events {
+        cells.extend(products.iter().map(|&product| Cell { event, product, runs: Vec::new() }));
     }
-    let queue = Mutex::new(cells.chunks_mut(settings.products.len()));
+    let queue = Mutex::new(cells.chunks_mut(products.len()));
     std::thread::scope(|scope| {
-        for _ in 0..settings.jobs.min(settings.events.len()) {
+        for _ in 0..jobs.min(events.len()) {
             scope.spawn(|| {
                 std::iter::from_fn(|| queue.lock().next()).for_each(|cells| comparison.decide(cells))
             });
@@ -160,7 +156,7 @@ impl Comparison {
             let dir = self.out.join(format!("{event}/{number}/{}", server.to_lowercase().replace(' ', "-")));
             std::fs::create_dir_all(&dir)?;
             let mut command = sandbox::command()?;
-            command.args(["--products", "--events", event, "--product", &products.join(",")]);
+            command.args(["products", "--events", event, "--product", &products.join(",")]);
             command.arg("--etcd").arg(program).arg("--out").arg(&dir);
             trials.push((
                 command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?,

@@ -9,7 +9,7 @@ use std::time::Duration;
 use cluster::{Cluster, Member, process};
 
 use super::Product;
-use super::events::{Event, Site};
+use super::events::{Event, place_leader, start_cluster, wait_healthy};
 use super::judge::Outcome;
 use crate::Result;
 use crate::options::Options;
@@ -31,9 +31,9 @@ pub fn run(options: &Options, event: Event, products: &[Product]) -> Result {
     std::fs::create_dir(&packages)?;
     process::run(process::command("mount").arg("--bind").arg(super::packages_dir()?).arg(&packages))?;
 
-    let mut site = Site::new(&options.programs[0].path, &options.out)?;
-    site.place_leader()?;
-    let start = |product: &Product| Workload::start(*product, &packages, &site.cluster, &options.out);
+    let mut machines = start_cluster(&options.programs[0].path, &options.out)?;
+    place_leader(&machines.cluster)?;
+    let start = |product: &Product| Workload::start(*product, &packages, &machines.cluster, &options.out);
     let mut workloads = products.iter().map(start).collect::<Result<Vec<_>>>()?;
     await_service(&mut workloads)?;
 
@@ -41,12 +41,12 @@ pub fn run(options: &Options, event: Event, products: &[Product]) -> Result {
     println!("the products serve");
     std::io::stdin().read_line(&mut String::new())?;
     // The load of the start may have caused an election.
-    site.place_leader()?;
+    place_leader(&machines.cluster)?;
     await_service(&mut workloads)?;
 
     let start_ms = now_ms();
-    (event.stage)(&mut site)?;
-    site.wait_healthy()?;
+    (event.stage)(&mut machines)?;
+    wait_healthy(&mut machines)?;
     let end_ms = now_ms();
 
     let mut outcomes = Vec::new();

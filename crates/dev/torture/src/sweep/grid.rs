@@ -29,6 +29,10 @@ dimension!(Impairment {
     Loss = "loss",
     Cut = "cut",
     Pause = "pause",
+    /// Large packets to the peers are lost, as with a wrong MTU.
+    LargeLoss = "large-loss",
+    /// Neither peers nor clients reach the host.
+    Vanish = "vanish",
 });
 
 dimension!(Target {
@@ -76,17 +80,20 @@ impl Impairment {
             Self::Delay => ([20, 200, 600, 1500, 4000], "ms"),
             Self::Bandwidth => ([50_000, 8000, 1000, 128, 16], "kbit"),
             Self::Loss => ([1, 10, 25, 50, 90], "pct"),
-            Self::Stall | Self::Cut | Self::Pause => ([300, 800, 2700, 5000, FAULT_MS], "ms"),
+            Self::Stall | Self::Cut | Self::Pause | Self::LargeLoss | Self::Vanish => {
+                ([300, 800, 2700, 5000, FAULT_MS], "ms")
+            }
         }
     }
 
     /// Returns whether the strength is the length of repeated bursts.
     pub fn has_bursts(self) -> bool {
-        matches!(self, Self::Stall | Self::Cut | Self::Pause)
+        matches!(self, Self::Stall | Self::Cut | Self::Pause | Self::LargeLoss | Self::Vanish)
     }
 
     pub fn targets(self) -> impl Iterator<Item = Target> {
         Target::ALL.iter().copied().filter(move |target| match target {
+            _ if matches!(self, Self::LargeLoss | Self::Vanish) => *target == Target::Leader,
             Target::Link => matches!(self, Self::Delay | Self::Bandwidth | Self::Loss | Self::Cut),
             Target::Rotating => self.has_bursts(),
             _ => true,
@@ -169,7 +176,7 @@ mod tests {
     #[test]
     fn a_large_sample_has_each_cell_once_under_its_own_name() {
         let all = sample(1, usize::MAX);
-        assert_eq!(all.len(), 1507);
+        assert_eq!(all.len(), 1617);
         assert_eq!(BTreeSet::from_iter(all.iter().map(Cell::to_string)).len(), all.len());
         assert_eq!(find(&all[0].to_string()), Some(all[0]));
     }
@@ -179,7 +186,7 @@ mod tests {
         let faults = |cells: Vec<Cell>| {
             BTreeSet::from_iter(cells.iter().map(|c| (c.impairment, c.target, c.strength)))
         };
-        assert_eq!(faults(sample(7, 137)), faults(cells()));
+        assert_eq!(faults(sample(7, 147)), faults(cells()));
         assert_eq!(sample(7, 200)[..20], sample(7, 20));
         assert_ne!(sample(7, 20), sample(8, 20));
     }

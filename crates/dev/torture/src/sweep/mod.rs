@@ -3,7 +3,7 @@
 //! For each cell of the `grid`, a `trial` of each server follows the `schedule` while the program in `goclient/`
 //! records events. `measure` reduces the events to figures, `judge` compares those, and `map` prints the verdicts.
 mod aftermath;
-pub mod grid;
+mod grid;
 mod judge;
 mod map;
 mod measure;
@@ -13,28 +13,88 @@ mod trial;
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{self, Child, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::channel;
 
+use cli::Flags;
+use cli::Kind::{List, Text, Uint};
+use cli::flag::flag;
 use cluster::Lived;
+use cluster::lived::Trait;
+use cluster::reference::Reference;
 use grid::Cell;
 use judge::{Outcome, Run, Verdict};
 use measure::Figures;
 use parking_lot::Mutex;
 
-use crate::options::Options;
+use crate::options::{self, LIVED, MEMBER_FLAGS, Options, Requirements, SEED};
 use crate::program::Program;
-use crate::{Result, round, sandbox};
+use crate::{Command, Mode, Result, sandbox};
 
-/// The flags of a sweep.
-#[derive(Clone)]
-pub struct Settings {
+const REQUIREMENTS: Requirements = Requirements {
+    sizes: &[schedule::MEMBERS],
+    excluded: &[(Trait::Supervised, "would hide an exit")],
+    ..Requirements::DEFAULT
+};
+
+pub static COMMAND: Command = Command {
+    usage: "sweep",
+    about: "Runs a sample of a grid of faults beside Go etcd, and prints a map",
+    flags: &[
+        flag("other", Text, "", "path of the server to compare with (default: ETCD_GO)"),
+        flag("cells", Uint, "200", "size of the sample"),
+        flag("cell", List, "", "only the cells with these names"),
+        flag("jobs", Uint, "5", "cells that run side by side"),
+        flag("runs", Uint, "4", "runs in which a figure must differ to count, for better or worse"),
+        SEED,
+        LIVED,
+        MEMBER_FLAGS,
+    ],
+    run: Some(Mode { run, print_names }),
+    ..Command::DEFAULTS
+};
+
+struct Settings {
     /// Never empty.
-    pub cells: Vec<Cell>,
-    pub jobs: usize,
-    pub runs_max: usize,
-    pub keeps_all_logs: bool,
+    cells: Vec<Cell>,
+    jobs: usize,
+    runs_max: usize,
+    keeps_all_logs: bool,
+}
+
+impl Settings {
+    fn new(flags: &Flags, seed: u64) -> Result<Settings> {
+        let names = flags.list("cell");
+        let mut cells =
+            if names.is_empty() { grid::sample(seed, options::count(flags, "cells")?) } else { Vec::new() };
+        for name in &names {
+            let cell = grid::find(name).ok_or_else(|| format!("unknown cell {name:?}; see --help"))?;
+            if !cells.contains(&cell) {
+                cells.push(cell);
+            }
+        }
+        // Long cells go first, so that the sweep does not wait for one at its end.
+        cells.sort_by_key(|cell| std::cmp::Reverse(cell.duration_ms()));
+        Ok(Settings {
+            cells,
+            jobs: options::count(flags, "jobs")?,
+            runs_max: options::count(flags, "runs")?,
+            keeps_all_logs: !names.is_empty(),
+        })
+    }
+}
+
+fn print_names() {
+    println!("\nCells are named FAULT-STRENGTH-TARGET-SITUATION, as in sync-1200ms-all-kill:");
+    for &impairment in grid::Impairment::ALL {
+        let (steps, unit) = impairment.steps();
+        let strengths = steps.map(|step| format!("{step}{unit}")).join(", ");
+        let targets = Vec::from_iter(impairment.targets().map(grid::Target::name)).join(", ");
+        println!("  {:13}{strengths}; on {targets}", impairment.name());
+    }
+    let situations = Vec::from_iter(grid::Situation::ALL.iter().map(|situation| situation.name()));
+    println!("  situations:  {}", situations.join(", "));
 }
 
 struct Sweep<'a> {
@@ -48,14 +108,19 @@ struct Sweep<'a> {
 }
 
 /// Prints the map, and returns whether it has no fault. Fails if it has none, but a cell could not run.
-pub fn run(options: &Options, settings: &Settings) -> Result<bool> {
-    let reference =
-        options.other.as_ref().ok_or("the sweep needs Go etcd; name it with --other or ETCD_GO")?;
+fn run(flags: &Flags) -> Result<bool> {
+    let other = match flags.text("other") {
+        "" => &Reference::from_env().ok_or("the sweep needs Go etcd; name it with --other or ETCD_GO")?.etcd,
+        path => Path::new(path),
+    };
+    let options = &Options::new(flags, vec![options::identify(other, "other")?], REQUIREMENTS)?;
+    let settings = &Settings::new(flags, options.seed)?;
+    let reference = &options.programs[1];
     if sandbox::is_inside() {
         return trial::run(options, settings.cells[0], reference).map(|()| true);
     }
     sandbox::check_requirements()?;
-    let (client, out) = (build_client()?, round::create_out_dir(options)?);
+    let (client, out) = (build_client()?, options.create_out_dir()?);
     eprintln!("seed {}; results are in {}", options.seed, out.display());
     options.report_omitted_traits();
     let sweep = Sweep { options, settings, reference, client, out, start_lock: Mutex::new(()) };
@@ -70,7 +135,7 @@ pub fn run(options: &Options, settings: &Settings) -> Result<bool> {
     };
     for (label, names) in [("faults", &faults), ("could not run", &not_run)] {
         if !names.is_empty() {
-            eprintln!("{label}; repeat them with {cluster} --cell={}", names.join(","));
+            eprintln!("{label}; repeat them with sweep {cluster} --cell={}", names.join(","));
         }
     }
     if faults.is_empty() && !not_run.is_empty() {
@@ -82,7 +147,7 @@ pub fn run(options: &Options, settings: &Settings) -> Result<bool> {
 /// Builds the program in `goclient/` beside this one, unless it is up to date.
 fn build_client() -> Result<PathBuf> {
     let program = std::env::current_exe()?.with_file_name("torture-goclient");
-    let mut go = Command::new("go");
+    let mut go = process::Command::new("go");
     go.args(["build", "-C", concat!(env!("CARGO_MANIFEST_DIR"), "/goclient"), "-buildvcs=false", "-o"]);
     match go.arg(&program).env("CGO_ENABLED", "0").status() {
         Ok(status) if status.success() => Ok(program),
@@ -190,7 +255,10 @@ impl Sweep<'_> {
     fn spawn_trial(&self, cell: Cell, lived: &Lived, program: &Program, dir: &Path) -> Result<Child> {
         std::fs::create_dir_all(dir)?;
         let mut command = sandbox::command()?;
-        command.arg(format!("--cell={cell}")).arg(format!("--flags={}", self.options.member_flags.join(",")));
+        command
+            .arg("sweep")
+            .arg(format!("--cell={cell}"))
+            .arg(format!("--flags={}", self.options.member_flags.join(",")));
         command
             .arg(format!("--lived={lived}"))
             .arg("--etcd")

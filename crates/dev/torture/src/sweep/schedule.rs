@@ -91,9 +91,15 @@ impl Cell {
         }
     }
 
-    /// Returns the size of a value that occupies a slow link for 1.4 s, within etcd's limit for requests.
+    /// Returns the size of the large writes, or 0 if there are none.
     pub fn large_bytes(self) -> u64 {
-        if self.impairment == Impairment::Bandwidth { (self.strength / 8 * 1400).min(1_400_000) } else { 0 }
+        match self.impairment {
+            // The value occupies the link for 1.4 s, within etcd's limit for requests.
+            Impairment::Bandwidth => (self.strength / 8 * 1400).min(1_400_000),
+            // The value fills several packets, but does not delay other requests.
+            Impairment::LargeLoss => 5000,
+            _ => 0,
+        }
     }
 
     /// Returns the pairs of roles whose links are affected by [`Action::Impair`].
@@ -115,7 +121,12 @@ impl Cell {
             && !has_spare
             && matches!(
                 self.impairment,
-                Impairment::Delay | Impairment::Bandwidth | Impairment::Loss | Impairment::Cut
+                Impairment::Delay
+                    | Impairment::Bandwidth
+                    | Impairment::Loss
+                    | Impairment::Cut
+                    | Impairment::LargeLoss
+                    | Impairment::Vanish
             )
     }
 

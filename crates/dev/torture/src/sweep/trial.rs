@@ -5,17 +5,16 @@ use std::path::Path;
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
-use cluster::{Cluster, Setup, process};
+use cluster::{Setup, process};
 
 use super::grid::{Cell, Impairment, Situation};
 use super::schedule::{Action, LEASES, LOAD_PER_SECOND, MEMBERS, REQUEST_TIMEOUT_MS};
-use crate::disk::Disk;
 use crate::machines::Machines;
 use crate::options::Options;
 use crate::plan::{Fault, Kind};
 use crate::program::Program;
 use crate::sandbox::{self, DIR};
-use crate::shaper::{Shape, Shaper};
+use crate::shaper::Shape;
 use crate::{Result, network};
 
 /// The environment variable with the path of the program in `goclient/`.
@@ -26,9 +25,7 @@ const CLIENT_LOG: &str = "clients.log";
 struct Trial<'a> {
     cell: Cell,
     options: &'a Options,
-    cluster: Cluster,
-    disks: Vec<Disk>,
-    shaper: Shaper,
+    machines: Machines,
     is_paused: [bool; MEMBERS],
     /// The index of the member that leads at time 0.
     leader: usize,
@@ -69,18 +66,16 @@ impl<'a> Trial<'a> {
             ],
             ..Setup::lived(&reference.path, &options.lived(), Path::new(DIR))
         };
-        let Machines { mut cluster, mut disks, shaper } = Machines::create(setup, None)?;
+        let mut machines = Machines::for_trial(setup, &options.out)?;
 
-        for (at, member) in cluster.members.iter_mut().enumerate() {
-            member.log = options.out.join(&member.name).with_extension("log");
+        for (at, member) in machines.cluster.members.iter_mut().enumerate() {
             if program(at).is_balsa() {
                 let emulated = reference.go_minor.filter(|_| !reference_roles.is_empty());
                 member.flags.extend(emulated.map(|minor| format!("--emulated-version=3.{minor}")));
                 member.flags.extend(options.member_flags.clone());
             }
-            disks[at].is_sparse = true;
         }
-        Ok(Trial { cell, options, cluster, disks, shaper, is_paused: [false; MEMBERS], leader: 0 })
+        Ok(Trial { cell, options, machines, is_paused: [false; MEMBERS], leader: 0 })
     }
 
     fn index(&self, role: usize) -> usize {
@@ -88,10 +83,10 @@ impl<'a> Trial<'a> {
     }
 
     fn start(&mut self, at: usize) -> Result {
-        self.disks[at].attach(|| {
-            self.cluster.spawn(at)?;
+        self.machines.disks[at].attach(|| {
+            self.machines.cluster.spawn(at)?;
             if self.is_paused[at] {
-                self.cluster.members[at].signal("STOP");
+                self.machines.cluster.members[at].signal("STOP");
             }
             Ok(())
         })
@@ -100,13 +95,13 @@ impl<'a> Trial<'a> {
     fn spawn_clients(&self) -> Result<Child> {
         let cell = self.cell;
         let mut command = process::command(std::env::var(CLIENT_VARIABLE)?);
-        if let Some(files) = self.cluster.client_files() {
+        if let Some(files) = self.machines.cluster.client_files() {
             command.arg("-ca").arg(files.ca).arg("-cert").arg(files.cert).arg("-key").arg(files.key);
         }
         let learner_url =
-            format!("{}://{}:2380", self.cluster.members[0].peer_scheme, network::address(MEMBERS));
+            format!("{}://{}:2380", self.machines.cluster.members[0].peer_scheme, network::address(MEMBERS));
         command
-            .arg(format!("-endpoints={}", self.cluster.endpoints()))
+            .arg(format!("-endpoints={}", self.machines.cluster.endpoints()))
             .arg(format!("-events={EVENTS_FILE}"))
             .arg(format!("-duration={}ms", cell.duration_ms()))
             .arg(format!("-fault-end={}ms", cell.fault_ms().end))
@@ -128,7 +123,8 @@ impl<'a> Trial<'a> {
 
     fn follow_schedule(&mut self) -> Result {
         let (start, mut log) = (Instant::now(), File::create(self.options.out.join("faults.log"))?);
-        let [leader, follower, third] = [0, 1, 2].map(|role| &self.cluster.members[self.index(role)].name);
+        let [leader, follower, third] =
+            [0, 1, 2].map(|role| &self.machines.cluster.members[self.index(role)].name);
         writeln!(log, "roles: 0 (leader) is {leader}, 1 (follower) is {follower}, 2 (third) is {third}")?;
         let go_leads = self.cell.situation == Situation::GoLeads || !self.options.programs[0].is_balsa();
         for (at_ms, action) in self.cell.schedule(go_leads) {
@@ -148,10 +144,10 @@ impl<'a> Trial<'a> {
             }
             Action::Heal => self.impair(&[], &[])?,
             Action::Start(role) => self.start(self.index(role))?,
-            Action::Terminate(role) => self.cluster.members[self.index(role)].signal("TERM"),
+            Action::Terminate(role) => self.machines.cluster.members[self.index(role)].signal("TERM"),
             Action::Kill(role) => {
                 let at = self.index(role);
-                self.cluster.members[at].kill();
+                self.machines.cluster.members[at].kill();
             }
         }
         Ok(())
@@ -170,8 +166,10 @@ impl<'a> Trial<'a> {
         };
         let on_links =
             |kind| network::apply(&Vec::from_iter(links.iter().map(|&[a, b]| fault(kind, a, Some(b)))));
+        let on_hosts =
+            |kind| network::apply(&Vec::from_iter(members.iter().map(|&at| fault(kind, at, None))));
         let mut on_disks = |kinds: [Kind; 2]| {
-            self.disks.iter_mut().enumerate().try_for_each(|(at, disk)| {
+            self.machines.disks.iter_mut().enumerate().try_for_each(|(at, disk)| {
                 let kinds = kinds.into_iter().filter(|_| members.contains(&at));
                 disk.apply(kinds.map(|kind| fault(kind, at, None)).collect())
             })
@@ -181,10 +179,12 @@ impl<'a> Trial<'a> {
             Impairment::Stall => on_disks([Kind::HungWal, Kind::HungDb]),
             Impairment::Loss => on_links(Kind::Loss),
             Impairment::Cut => on_links(Kind::Cut),
-            Impairment::Delay | Impairment::Bandwidth if links.is_empty() => self.shaper.heal(),
-            Impairment::Delay => self.shaper.impair(Shape::Delay { round_trip_ms: strength }, links),
+            Impairment::LargeLoss => on_hosts(Kind::LargeLoss),
+            Impairment::Vanish => on_hosts(Kind::Vanish),
+            Impairment::Delay | Impairment::Bandwidth if links.is_empty() => self.machines.shaper.heal(),
+            Impairment::Delay => self.machines.shaper.impair(Shape::Delay { round_trip_ms: strength }, links),
             Impairment::Bandwidth => {
-                self.shaper.impair(Shape::Bandwidth { kbit_per_second: strength }, links)
+                self.machines.shaper.impair(Shape::Bandwidth { kbit_per_second: strength }, links)
             }
             Impairment::Pause => {
                 (0..MEMBERS).for_each(|at| self.set_paused(at, members.contains(&at)));
@@ -195,7 +195,7 @@ impl<'a> Trial<'a> {
 
     fn set_paused(&mut self, at: usize, is_paused: bool) {
         if std::mem::replace(&mut self.is_paused[at], is_paused) != is_paused {
-            self.cluster.members[at].signal(if is_paused { "STOP" } else { "CONT" });
+            self.machines.cluster.members[at].signal(if is_paused { "STOP" } else { "CONT" });
         }
     }
 
@@ -204,13 +204,13 @@ impl<'a> Trial<'a> {
         let mut events = File::options().append(true).open(self.options.out.join(EVENTS_FILE))?;
         let stopped = self.cell.stopped_role().map(|role| self.index(role));
         let running = Vec::from_iter((0..MEMBERS).filter(|at| Some(*at) != stopped));
-        let members = Vec::from_iter(running.iter().map(|at| &self.cluster.members[*at]));
-        for event in super::aftermath::check(&self.cluster, &members)? {
+        let members = Vec::from_iter(running.iter().map(|at| &self.machines.cluster.members[*at]));
+        for event in super::aftermath::check(&self.machines.cluster, &members)? {
             writeln!(events, "{event}")?;
         }
         for at in running {
-            if let Some(status) = self.cluster.members[at].take_exit() {
-                let error = format!("{} ended with {status}", self.cluster.members[at].name);
+            if let Some(status) = self.machines.cluster.members[at].take_exit() {
+                let error = format!("{} ended with {status}", self.machines.cluster.members[at].name);
                 writeln!(
                     events,
                     "{}",

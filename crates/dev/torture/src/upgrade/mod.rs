@@ -8,6 +8,10 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread::sleep;
 use std::time::Duration;
 
+use cli::Flags;
+use cli::Kind::Text;
+use cli::flag::{flag, required};
+use cluster::lived::Trait;
 use cluster::reference::Version;
 use cluster::{Cluster, Setup, process};
 use parking_lot::Mutex;
@@ -15,25 +19,68 @@ use proto::etcdserverpb::StatusRequest;
 
 use self::judge::Step;
 use crate::clients::{Clients, prefix};
-use crate::options::Options;
+use crate::options::{self, LIVED, MEMBER_FLAGS, Options, Requirements, SEED};
 use crate::program::Program;
 use crate::record::{Record, now_ms};
+use crate::rounds::{self, MINUTES, THREE_MEMBERS};
 use crate::sandbox::{self, DIR};
-use crate::{Result, load, machines, members, meter, network, report, round};
+use crate::site::Site;
+use crate::{Command, Mode, Result, load, members, meter, network, report};
 
 /// Time between two members. Each lease is renewed in it, and the leader could raise the cluster version.
 const PAUSE: Duration = Duration::from_millis(leases::INTERVAL_MS + 3000);
-/// Time between the requests of one client. The load is light, so that it causes no waits by itself.
-const REQUEST_INTERVAL: Duration = Duration::from_millis(100);
+
+const REQUIREMENTS: Requirements = Requirements {
+    sizes: &[3, 5],
+    // TLS makes connections expensive.
+    traits: &[Trait::Mounts, Trait::Tls],
+    excluded: &[
+        (Trait::Supervised, "would hide an exit"),
+        // Go etcd forwards the renewals of a stream one by one.
+        (Trait::Distant, "leaves older members too little time for all renewals"),
+    ],
+};
+
+pub static COMMAND: Command = Command {
+    usage: "upgrade",
+    about: "Rolls a cluster from an earlier server to this build, and back",
+    flags: &[
+        required(flag("from", Text, "", "path of the earlier server")),
+        MINUTES,
+        SEED,
+        THREE_MEMBERS,
+        LIVED,
+        MEMBER_FLAGS,
+    ],
+    run: Some(Mode { run, print_names: || () }),
+    ..Command::DEFAULTS
+};
+
+fn run(flags: &Flags) -> Result<bool> {
+    let old = options::identify(Path::new(flags.text("from")), "from")?;
+    let options = Options::new(flags, vec![old], REQUIREMENTS)?;
+    if sandbox::is_inside() {
+        return run_round(&options);
+    }
+    sandbox::check_requirements()?;
+    rounds::repeat(options, flags.uint("minutes"), args)
+}
+
+/// Returns the command line of the round with the current seed.
+fn args(options: &Options) -> Vec<String> {
+    let mut args = vec!["upgrade".into(), format!("--from={}", options.programs[1].path.display())];
+    args.extend(options.args());
+    args
+}
 
 /// Runs an upgrade and its rollback inside the sandbox, and returns whether they passed.
-pub fn run(options: &Options, old: &Program) -> Result<bool> {
-    sandbox::mount()?;
-    let out = round::create_out_dir(options)?;
+fn run_round(options: &Options) -> Result<bool> {
+    let mut site = Site::enter(options, options.create_out_dir()?)?;
+    let old = &options.programs[1];
     let mut setup = Setup::lived(&old.path, &options.lived(), Path::new(DIR));
     setup.flags.clone_from(&options.member_flags);
     setup.flags.extend(users::member_flags()?);
-    let mut cluster = machines::without_disk_faults(setup, &out)?;
+    let mut cluster = site.create_cluster(setup)?;
     cluster.start_all()?;
 
     let clients = Clients::new(&cluster)?;
@@ -45,14 +92,13 @@ pub fn run(options: &Options, old: &Program) -> Result<bool> {
     drop(cluster);
 
     let mut record = record.into_inner();
-    record.requests = std::mem::take(&mut record.measured);
     record.violations.extend(result.err().map(|error| error.to_string()));
     record.violations.extend(judge::lost_leases(&record));
     for step in steps {
         println!("  {}", step.describe(&record));
         record.violations.extend(step.violations(&record));
     }
-    report::write(&record, options, &out)?;
+    report::write(&record, options, &args(options), &site.out)?;
     Ok(record.violations.is_empty())
 }
 
@@ -84,8 +130,7 @@ impl Rollout<'_> {
                 .block_on(leases::grant(clients, record))
                 .inspect_err(|_| is_done.store(true, Relaxed))?;
 
-            let meter = scope
-                .spawn(|| clients.runtime.block_on(meter::run(clients, REQUEST_INTERVAL, record, is_done)));
+            let meter = scope.spawn(|| clients.runtime.block_on(meter::run(clients, record, is_done)));
             let result = self.roll(true).and_then(|()| self.roll(false));
             is_done.store(true, Relaxed);
             meter.join().map_err(|_| "a thread panicked")?.and(result)

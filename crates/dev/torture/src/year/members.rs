@@ -1,6 +1,6 @@
 //! Three members with the settings of `etcdutl init`, and the commands of their operator.
 use std::fs::File;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Child;
 use std::sync::Arc;
 
@@ -14,6 +14,7 @@ use wal::{SnapshotRecord, Wal};
 
 use crate::Result;
 use crate::sandbox::{self, DIR};
+use crate::site::Site;
 
 pub const NAMES: [&str; 3] = ["m1", "m2", "m3"];
 /// The member that a drill restores.
@@ -27,28 +28,26 @@ pub struct Start {
 }
 
 pub struct Members {
-    etcd: PathBuf,
-    out: PathBuf,
+    pub site: Site,
     pub processes: Vec<Child>,
 }
 
 impl Members {
     /// Restores the members from the snapshot of an empty one, because only a restore can raise the revision.
-    pub fn start(etcd: &Path, out: &Path, start: &Start) -> Result<Members> {
-        sandbox::mount()?;
+    pub fn start(site: Site, start: &Start) -> Result<Members> {
         sandbox::run("ip link set lo up")?;
-        let mut members = Members { etcd: etcd.into(), out: out.into(), processes: Vec::new() };
-        members.shell(&format!(
+        let mut members = Members { site, processes: Vec::new() };
+        members.site.shell(&format!(
             "mkdir backup && etcdutl init pki m1=127.0.0.1 m2=127.0.0.2 m3=127.0.0.3 --backup-url=file://{DIR}/backup"
         ))?;
         members.with_spare(|| {
-            members.shell(&format!("etcdctl --endpoints={SPARE_URL} snapshot save empty.db"))
+            members.site.shell(&format!("etcdctl --endpoints={SPARE_URL} snapshot save empty.db"))
         })?;
         for name in NAMES {
-            members.shell(&format!(
+            members.site.shell(&format!(
                 "sed 's,/etc/etcd,pki/{name},; s,/var/lib/etcd/,,' pki/{name}/etcd.conf.yml > {name}.yml"
             ))?;
-            members.shell(&format!(
+            members.site.shell(&format!(
                 "etcdutl snapshot restore empty.db --config-file={name}.yml --bump-revision={} --mark-compacted",
                 start.revision
             ))?;
@@ -56,18 +55,15 @@ impl Members {
             members.processes.push(members.spawn(name, &[format!("--config-file={name}.yml")])?);
         }
         members
+            .site
             .shell(". pki/admin/env && etcdctl endpoint health --command-timeout=60s --dial-timeout=60s")?;
         Ok(members)
     }
 
-    pub fn shell(&self, line: &str) -> Result<String> {
-        let path = format!("{}:{}", self.etcd.with_file_name("").display(), std::env::var("PATH")?);
-        sandbox::output(process::command("sh").args(["-c", line]).current_dir(DIR).env("PATH", path), "")
-    }
-
     fn spawn(&self, name: &str, flags: &[String]) -> Result<Child> {
-        let log = File::options().append(true).create(true).open(self.out.join(format!("{name}.log")))?;
-        Ok(process::command(&self.etcd).args(flags).current_dir(DIR).stderr(log).spawn()?)
+        let log =
+            File::options().append(true).create(true).open(self.site.out.join(format!("{name}.log")))?;
+        Ok(process::command(&self.site.etcd).args(flags).current_dir(DIR).stderr(log).spawn()?)
     }
 
     /// Runs a further member on the directory `spare` for the time of `action`, and then removes that.
@@ -76,24 +72,26 @@ impl Members {
         let others = ["--data-dir=spare", "--listen-peer-urls=http://127.0.0.9:2380"].map(String::from);
         let mut spare = self.spawn("spare", &[urls, others].concat())?;
         let result = self
+            .site
             .shell(&format!(
                 "etcdctl --endpoints={SPARE_URL} endpoint health --command-timeout=60s --dial-timeout=60s"
             ))
             .and_then(|_| action());
         spare.kill()?;
         spare.wait()?;
-        self.shell("rm -r spare")?;
+        self.site.shell("rm -r spare")?;
         result
     }
 
     /// Restores the latest state of the backup, and fails unless its keys below `prefix` are those of the cluster.
     pub fn check_backup(&self, prefix: &str) -> Result {
-        self.shell(&format!(
+        self.site.shell(&format!(
             "etcdutl backup restore file://{DIR}/backup --key-file=pki/admin/backup.key --data-dir=spare"
         ))?;
         let get = format!("get --prefix {prefix}");
-        let restored = self.with_spare(|| self.shell(&format!("etcdctl --endpoints={SPARE_URL} {get}")))?;
-        match restored == self.shell(&format!(". pki/admin/env && etcdctl {get}"))? {
+        let restored =
+            self.with_spare(|| self.site.shell(&format!("etcdctl --endpoints={SPARE_URL} {get}")))?;
+        match restored == self.site.shell(&format!(". pki/admin/env && etcdctl {get}"))? {
             true => Ok(()),
             false => Err("a restore from the backup has other keys than the cluster".into()),
         }

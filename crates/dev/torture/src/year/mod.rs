@@ -4,17 +4,18 @@ mod clock;
 mod growth;
 mod members;
 
-use std::path::Path;
 use std::time::Duration;
 
+use cli::Flags;
 use client::Client;
 use proto::etcdserverpb::{MoveLeaderRequest, StatusRequest, StatusResponse};
 
 use self::churn::{Churn, PUTS_PER_DAY};
 use self::growth::Growth;
 use self::members::{Members, Start};
-use crate::options::Options;
-use crate::{Result, VIOLATION, round, sandbox};
+use crate::options::{Options, Requirements};
+use crate::site::Site;
+use crate::{Command, Mode, Result, sandbox};
 
 const DAYS: u64 = 400;
 const DAY_SECONDS: i64 = 24 * 3600;
@@ -32,11 +33,18 @@ const START: Start = Start {
     term: BOUNDARY - 8,
 };
 
-/// Returns whether the year has passed without a fault.
-pub fn run(options: &Options) -> Result<bool> {
+pub static COMMAND: Command = Command {
+    usage: "year",
+    about: "Steps the clocks of a cluster through 400 days, which takes about ten minutes",
+    run: Some(Mode { run, print_names: || () }),
+    ..Command::DEFAULTS
+};
+
+fn run(flags: &Flags) -> Result<bool> {
+    let options = Options::new(flags, Vec::new(), Requirements::DEFAULT)?;
     if sandbox::is_inside() {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-        let outcome = runtime.block_on(live(&options.programs[0].path, &options.out));
+        let outcome = runtime.block_on(live(&options));
         match &outcome {
             Ok(()) => println!("the year has passed"),
             Err(problem) => println!("FAILED: {problem}; logs: {}", options.out.display()),
@@ -44,18 +52,13 @@ pub fn run(options: &Options) -> Result<bool> {
         return Ok(outcome.is_ok());
     }
     sandbox::check_requirements()?;
-    let (out, mut command) = (round::create_out_dir(options)?, sandbox::command()?);
+    let (out, mut command) = (options.create_out_dir()?, sandbox::command()?);
     clock::preload(&mut command, &out.join("clock"))?;
-    let status =
-        command.arg("--year").arg("--etcd").arg(&options.programs[0].path).arg("--out").arg(out).status()?;
-    match status.success() || status.code() == Some(VIOLATION.into()) {
-        true => Ok(status.success()),
-        false => Err(format!("the year could not run ({status}); see the message above").into()),
-    }
+    sandbox::passes(command.args(["year", "--etcd"]).arg(&options.programs[0].path).arg("--out").arg(out))
 }
 
-async fn live(etcd: &Path, out: &Path) -> Result {
-    let members = Members::start(etcd, out, &START)?;
+async fn live(options: &Options) -> Result {
+    let members = Members::start(Site::enter(options, options.out.clone())?, &START)?;
     let clients = members.connect()?;
     let first = status(&clients[0]).await?;
     let churn = Churn::start(&clients[0]).await?;
@@ -98,7 +101,7 @@ impl Year {
 
         if day.is_multiple_of(30) {
             // This renews the certificates in their last 30 days.
-            self.members.shell("etcdutl init pki")?;
+            self.members.site.shell("etcdutl init pki")?;
             self.clients = self.members.connect()?;
             self.move_leader().await?;
             println!("day {day}");
