@@ -251,6 +251,7 @@ fn load_is_distributed_among_all_endpoints_or_sent_to_the_leader() {
 }
 
 #[test]
+#[ignore = "external: openssl"]
 fn loads_run_over_tls_with_a_client_certificate() {
     let dir = tempfile::tempdir().unwrap();
     let authority = TestCa::new(dir.path(), "ca");

@@ -15,7 +15,7 @@ pub static COMMAND: Command = Command {
     usage: "help [command]",
     about: "Shows the flags of a command",
     run: Some(Run::Other(|_, args| {
-        let (path, _) = command::find(&ROOT, args).map_err(|misuse| misuse.text)?;
+        let (path, _) = command::find(&ROOT, args).map_err(|misuse| misuse.invalid)?;
         print!("{}", page(&path));
         Ok(())
     })),

@@ -141,7 +141,7 @@ pub fn main() -> ExitCode {
         }
         Err(misuse) => {
             // etcd's tool prints such errors twice.
-            eprintln!("Error: {}\n{}\n{}", misuse.text, misuse.hint, misuse.text);
+            eprintln!("Error: {}\n{}\n{}", misuse.invalid, misuse.hint, misuse.invalid);
             return EXIT_USAGE.into();
         }
     };
