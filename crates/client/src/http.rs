@@ -19,6 +19,7 @@ impl Client {
     ///
     /// # Errors
     /// The connection failed, or there was no response. The request is not retried.
+    #[doc(hidden)]
     pub async fn http_get(&self, path: &str) -> Result<http::Response<String>, Error> {
         match self.timeout {
             Some(limit) => {

@@ -23,6 +23,7 @@ pub mod relay;
 mod retry;
 mod session;
 mod socket;
+#[doc(hidden)]
 pub mod srv;
 mod stream;
 mod tokens;
@@ -33,13 +34,17 @@ mod watch;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-pub use error::{Error, code_name};
+pub use error::Error;
+#[doc(hidden)]
+pub use error::code_name;
 pub use events::Events;
 pub use kind::ErrorKind;
 pub use kv::Kv;
 pub use lease::KeepAlive;
 pub use lock::LockGuard;
-pub use options::{ConnectionCallback, ConnectionEvent, FailedAttempt, FailureCallback, Options};
+pub use options::Options;
+#[doc(hidden)]
+pub use options::{ConnectionCallback, ConnectionEvent, FailedAttempt, FailureCallback};
 pub use proto;
 pub use session::{QueueKey, Session};
 pub use stream::Incoming;
@@ -108,6 +113,7 @@ impl Client {
 
     /// Lets a member of Balsa answer ranges although it knows that its data is wrong. Only for finding out what differs.
     #[must_use]
+    #[doc(hidden)]
     pub fn accepting_damage(self) -> Client {
         Client { accepts_damage: true, ..self }
     }
@@ -146,12 +152,14 @@ impl Client {
     ///
     /// # Errors
     /// The endpoint does not accept the connection.
+    #[doc(hidden)]
     pub async fn check_connection(&self) -> Result<(), Error> {
         Balancer::new(&self.options, &self.tls).open_first().await.map(drop)
     }
 
     /// Connects to the first endpoint, and returns the time at which the first certificate that it presents expires.
     /// Returns `None` without TLS, or if the handshake fails.
+    #[doc(hidden)]
     pub async fn certificate_expiry(&self) -> Option<SystemTime> {
         self.balancer.first_dialer().certificate_expiry().await
     }
@@ -159,6 +167,7 @@ impl Client {
     /// Returns a client that uses the same connection without a password or a token. One from [`Client::log_in`] keeps
     /// them.
     #[must_use]
+    #[doc(hidden)]
     pub fn without_user(&self) -> Client {
         if self.requires_token {
             return self.clone();

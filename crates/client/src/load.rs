@@ -21,6 +21,7 @@ impl Client {
     ///
     /// # Errors
     /// As for [`Client::status`]. With authentication, the user needs the role `root`.
+    #[doc(hidden)]
     pub async fn load_report(&self) -> Result<Option<String>, Error> {
         let request = encode(&Request { wants_load: true });
         let response: Response = self.unary("/etcdserverpb.Maintenance/Status", Repeatable, request).await?;

@@ -13,6 +13,7 @@ pub struct Options {
     /// work without these files, with the CAs of the operating system.
     pub tls: Option<tls::ClientFiles>,
     /// Prefix of the program's flags `cacert`, `cert` and `key`, which errors refer to.
+    #[doc(hidden)]
     pub flag_prefix: &'static str,
     /// Timeout of the first login, and of an attempt to connect. With zero, there is none for the login, and an attempt
     /// ends after 20 s.
@@ -30,8 +31,10 @@ pub struct Options {
     /// Maximum size of a response in bytes.
     pub max_recv_bytes: usize,
     /// Called after each failed attempt of a unary call, including the last one.
+    #[doc(hidden)]
     pub on_failed_attempt: Option<Arc<FailureCallback>>,
     /// Called with the URL of an endpoint when the connection to it changes.
+    #[doc(hidden)]
     pub on_connection: Option<Arc<ConnectionCallback>>,
 }
 

@@ -7,6 +7,7 @@
 //! Tests compare the `.proto` files with tables of etcd's public API, and check that the generated code is up to date.
 #![allow(missing_docs, clippy::all)]
 
+#[doc(hidden)]
 pub mod lenient;
 #[doc(hidden)]
 pub mod methods;
@@ -19,18 +20,22 @@ pub mod authpb {
 pub mod etcdserverpb {
     include!("gen/etcdserverpb.rs");
 }
+#[doc(hidden)]
 pub mod leasepb {
     include!("gen/leasepb.rs");
 }
+#[doc(hidden)]
 pub mod membershippb {
     include!("gen/membershippb.rs");
 }
 pub mod mvccpb {
     include!("gen/mvccpb.rs");
 }
+#[doc(hidden)]
 pub mod raftpb {
     include!("gen/raftpb.rs");
 }
+#[doc(hidden)]
 pub mod snappb {
     include!("gen/snappb.rs");
 }
@@ -40,6 +45,7 @@ pub mod v3electionpb {
 pub mod v3lockpb {
     include!("gen/v3lockpb.rs");
 }
+#[doc(hidden)]
 pub mod walpb {
     include!("gen/walpb.rs");
 }
