@@ -358,9 +358,10 @@ impl Balancer {
             |reason: &str| DialError::Temporary(format!("error reading server preface: {reason}"));
         match result {
             Some(Ok(())) => Ok((channel.map_err(temporary)?, check)),
-            Some(Err(reason)) => {
-                Err(dialer.diagnose(&reason).await.map_or_else(|| unanswered(&reason), DialError::Fault))
-            }
+            Some(Err(reason)) => Err(dialer
+                .diagnose(&reason)
+                .await
+                .map_or_else(|| unanswered(&reason.to_string()), DialError::Fault)),
             None => Err(unanswered("i/o timeout")),
         }
     }

@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use futures_util::future::BoxFuture;
 use http::Uri;
 use hyper_util::rt::TokioIo;
-use tls::{ClientFiles, Connector, Protocols};
+use tls::{ClientFiles, Connector, ErrorKind, Protocols};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::sync::watch;
@@ -19,7 +19,7 @@ use tonic::codegen::Service;
 use crate::Options;
 use crate::endpoint::Endpoint;
 use crate::fault::{Advisor, Fault, NO_CLIENT_PORT};
-use crate::socket::{CheckedSocket, HTTP_1, ProtocolCheck, Socket};
+use crate::socket::{CheckedSocket, NoHttp2, ProtocolCheck, Socket, other};
 
 /// Time limit for a connection that is opened only to find out which protocol a server uses.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -146,8 +146,8 @@ impl Dialer {
         let connector = self.settings.connector().map_err(|error| self.fault_error(error.to_string()))?;
         let error = match timeout(self.timeout, connector.connect(socket, self.endpoint.host())).await {
             Ok(Ok(session)) => return Ok(Box::new(session)),
-            Ok(Err(error)) => error.to_string(),
-            Err(_) => "i/o timeout".to_owned(),
+            Ok(Err(error)) => error,
+            Err(_) => other("i/o timeout"),
         };
         if let Some(cause) = self.advisor().explain(&error) {
             return Err(self.fault_error(cause));
@@ -160,10 +160,8 @@ impl Dialer {
 
     /// Finds out why the protocol check of a connection failed with `error`. Returns `None` if the next connection may
     /// succeed.
-    pub async fn diagnose(&self, error: &str) -> Option<Fault> {
-        if error == HTTP_1 {
-            return Some(self.fault(NO_CLIENT_PORT.to_owned()));
-        }
+    pub async fn diagnose(&self, error: &NoHttp2) -> Option<Fault> {
+        let NoHttp2::Failed(error) = error else { return Some(self.fault(NO_CLIENT_PORT.to_owned())) };
         if !self.uses_tls {
             let cause = self.advisor().explain_tls_server(&self.endpoint, self.settings.is_configured());
             return self.speaks_tls().await.then(|| self.fault(cause));
@@ -193,11 +191,11 @@ impl Dialer {
         let Ok(connector) = Connector::new(&files, &Protocols::default(), &["h2"]) else { return false };
         let probe = async {
             let socket = self.socket().await?;
-            connector.connect(socket, self.endpoint.host()).await.map_err(|error| error.to_string())
+            connector.connect(socket, self.endpoint.host()).await
         };
         match timeout(PROBE_TIMEOUT, probe).await {
             Ok(Ok(_)) => true,
-            Ok(Err(error)) => error.starts_with("remote error: tls: "),
+            Ok(Err(error)) => matches!(error.kind(), ErrorKind::Alert(_)),
             Err(_) => false,
         }
     }
@@ -218,15 +216,15 @@ impl Dialer {
 }
 
 /// Sends the client's HTTP/2 preface and waits for that of the server.
-async fn exchange_prefaces(mut socket: impl Socket) -> Result<(), String> {
+async fn exchange_prefaces(mut socket: impl Socket) -> Result<(), tls::Error> {
     // If writing fails because the server has closed the connection, reading returns the reason.
     let _ = socket.write_all(CLIENT_PREFACE).await;
     let _ = socket.flush().await;
     let mut response = [0; 5];
-    socket.read_exact(&mut response).await.map_err(|error| tls::error_text(&error))?;
+    socket.read_exact(&mut response).await.map_err(|error| tls::Error::from(&error))?;
     match response[3..] == SETTINGS || response == *b"HTTP/" {
         true => Ok(()),
-        false => Err("unknown protocol".to_owned()),
+        false => Err(other("unknown protocol")),
     }
 }
 

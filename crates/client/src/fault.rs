@@ -1,6 +1,6 @@
 //! Explains why a server cannot be connected to, and which flag to change.
 
-use tls::ClientFiles;
+use tls::{Alert, ClientFiles, Defect, ErrorKind};
 
 use crate::endpoint::Endpoint;
 
@@ -23,78 +23,62 @@ pub(crate) struct Advisor<'a> {
 
 impl Advisor<'_> {
     /// Explains an error of a TLS session. Returns `None` if TLS is not the cause, or if the error may be temporary.
-    pub fn explain(&self, error: &str) -> Option<String> {
-        if let Some(reason) = error.strip_prefix("tls: failed to verify certificate: ") {
-            return Some(self.explain_verify_error(reason));
-        }
-        match error.strip_prefix("remote error: tls: ")? {
+    pub fn explain(&self, error: &tls::Error) -> Option<String> {
+        match error.kind() {
+            ErrorKind::Unverified { defect, reason } => Some(self.explain_defect(*defect, reason)),
             // The server cannot read its own certificate.
-            "internal error" => None,
-            alert => Some(self.explain_alert(alert)),
+            ErrorKind::Alert(Alert::InternalError) => None,
+            ErrorKind::Alert(alert) => Some(self.explain_alert(*alert)),
+            _ => None,
         }
     }
 
-    fn explain_verify_error(&self, reason: &str) -> String {
+    fn explain_defect(&self, defect: Defect, reason: &str) -> String {
         let prefix = self.flag_prefix;
-        if reason.contains("signed by unknown authority") {
-            let advice = match self.files.map_or("", |files| &files.ca_file) {
-                "" => format!("name the certificate of the CA that issued it with {prefix}cacert"),
-                file => format!(
-                    "{file} of {prefix}cacert does not contain the CA that issued it, so give the file of that CA"
-                ),
-            };
-            return format!("the server's certificate is not trusted: {reason}; {advice}");
-        }
-        if reason.contains("expired or is not yet valid") {
-            return format!(
-                "the server's certificate cannot be used now: {reason}; renew it, or correct the clock of this machine"
-            );
-        }
-        if reason.contains("not valid for any names") {
-            return format!(
-                "the server's certificate lists no host name: {reason}; add the name to its subject alternative names \
-                 (SANs), or use an IP address that is among them"
-            );
-        }
-        if reason.contains("legacy Common Name") {
-            return format!(
-                "the server's certificate is valid for no host: {reason}; issue a new one that lists its names and \
-                 addresses as subject alternative names (SANs)"
-            );
-        }
-        if reason.contains("doesn't contain any IP SANs") {
-            return format!(
-                "the server's certificate is valid for no IP address: {reason}; add the address to its subject alternative \
-                 names (SANs), or use a name that is among them"
-            );
-        }
-        if ["certificate is valid for", "cannot validate certificate for"]
-            .iter()
-            .any(|part| reason.contains(part))
-        {
-            return format!(
-                "the server's certificate is for another host: {reason}; use a name or address that it is valid for"
-            );
-        }
-        format!("the server's certificate is refused: {reason}")
+        let trust = match self.files.map_or("", |files| &files.ca_file) {
+            "" => format!("name the certificate of the CA that issued it with {prefix}cacert"),
+            file => format!(
+                "{file} of {prefix}cacert does not contain the CA that issued it, so give the file of that CA"
+            ),
+        };
+        let (what, advice) = match defect {
+            Defect::UnknownAuthority => ("is not trusted", trust.as_str()),
+            Defect::Expired => ("cannot be used now", "renew it, or correct the clock of this machine"),
+            Defect::NoNames => (
+                "lists no host name",
+                "add the name to its subject alternative names (SANs), or use an IP address that is among them",
+            ),
+            Defect::CommonNameOnly => (
+                "is valid for no host",
+                "issue a new one that lists its names and addresses as subject alternative names (SANs)",
+            ),
+            Defect::NoAddresses => (
+                "is valid for no IP address",
+                "add the address to its subject alternative names (SANs), or use a name that is among them",
+            ),
+            Defect::OtherHost => ("is for another host", "use a name or address that it is valid for"),
+            Defect::Other => return format!("the server's certificate is refused: {reason}"),
+        };
+        format!("the server's certificate {what}: {reason}; {advice}")
     }
 
-    fn explain_alert(&self, alert: &str) -> String {
+    fn explain_alert(&self, received: Alert) -> String {
         let prefix = self.flag_prefix;
         let cert = self.files.map_or("", |files| &files.cert_file);
-        match alert {
-            "protocol version not supported" | "insufficient security level" => {
+        let alert = tls::alert_text(received);
+        match received {
+            Alert::ProtocolVersion | Alert::InsufficientSecurity => {
                 format!("the server accepts no TLS version or cipher suite of this client ({alert})")
             }
-            "no application protocol" if self.is_for_pages => NO_PAGES.into(),
-            "no application protocol" => NO_CLIENT_PORT.into(),
-            "certificate required" => {
+            Alert::NoApplicationProtocol if self.is_for_pages => NO_PAGES.into(),
+            Alert::NoApplicationProtocol => NO_CLIENT_PORT.into(),
+            Alert::CertificateRequired => {
                 format!(
                     "the server requires a client certificate; give one with {prefix}cert and {prefix}key"
                 )
             }
             // With TLS 1.2, Go's servers send this alert for a missing certificate.
-            "handshake failure" if cert.is_empty() => format!(
+            Alert::HandshakeFailure if cert.is_empty() => format!(
                 "the server refused the TLS handshake ({alert}), probably because it requires a client certificate; \
                  give one with {prefix}cert and {prefix}key"
             ),
@@ -105,11 +89,11 @@ impl Advisor<'_> {
                 "the client certificate {cert} of {prefix}cert is not for clients; give one whose extended key usage has \
                  clientAuth"
             ),
-            "unknown certificate authority" => format!(
+            Alert::UnknownCA => format!(
                 "the server does not trust the CA that issued the client certificate {cert} of {prefix}cert; \
                  give one from the CA in the server's --trusted-ca-file"
             ),
-            "expired certificate" => {
+            Alert::CertificateExpired => {
                 format!(
                     "the client certificate {cert} of {prefix}cert has expired or is not yet valid; renew it, or correct the \
                      server's clock"
@@ -135,7 +119,7 @@ impl Advisor<'_> {
     }
 
     /// Describes a server that closes TLS sessions without an alert.
-    pub fn explain_closed_after_handshake(&self, error: &str) -> String {
+    pub fn explain_closed_after_handshake(&self, error: &tls::Error) -> String {
         match self.files.map_or("", |files| &files.cert_file) {
             "" => format!(
                 "the server closes TLS connections after the handshake ({error}); its log has the reason"

@@ -13,10 +13,21 @@ pub(crate) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
 
 /// Result of the check of the server's first bytes: `None` until they have arrived, `Ok` if they are HTTP/2.
-pub(crate) type ProtocolCheck = Option<Result<(), String>>;
+pub(crate) type ProtocolCheck = Option<Result<(), NoHttp2>>;
 
-/// Error of the check if the server responds with HTTP/1.
-pub(crate) const HTTP_1: &str = "HTTP/1 response";
+/// Why the check has failed.
+#[derive(Clone, Debug, thiserror::Error)]
+pub(crate) enum NoHttp2 {
+    #[error("HTTP/1 response")]
+    Http1,
+    #[error(transparent)]
+    Failed(tls::Error),
+}
+
+/// Returns an error of a connection that has no known cause.
+pub(crate) fn other(text: &str) -> tls::Error {
+    tls::Error::of(tls::ErrorKind::Other, text)
+}
 
 /// A socket or TLS session that checks the first bytes it receives, and reports the result once. The channel
 /// of that result closes with the socket.
@@ -32,7 +43,7 @@ impl CheckedSocket {
         (CheckedSocket { socket, check: sender, is_checked: false }, receiver)
     }
 
-    fn report(&mut self, check: Result<(), String>) {
+    fn report(&mut self, check: Result<(), NoHttp2>) {
         if !self.is_checked {
             self.is_checked = true;
             self.check.send_replace(Some(check));
@@ -41,7 +52,7 @@ impl CheckedSocket {
 
     fn check_write(&mut self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         if let Poll::Ready(Err(error)) = &written {
-            self.report(Err(tls::error_text(error)));
+            self.report(Err(NoHttp2::Failed(error.into())));
         }
         written
     }
@@ -49,7 +60,7 @@ impl CheckedSocket {
 
 impl Drop for CheckedSocket {
     fn drop(&mut self) {
-        self.report(Err("connection closed".to_owned()));
+        self.report(Err(NoHttp2::Failed(other("connection closed"))));
     }
 }
 
@@ -63,12 +74,12 @@ impl AsyncRead for CheckedSocket {
         let result = ready!(Pin::new(&mut self.socket).poll_read(cx, buffer));
         if !self.is_checked {
             self.report(match (&result, buffer.filled().get(before)) {
-                (Err(error), _) => Err(tls::error_text(error)),
-                (Ok(()), None) => Err("EOF".to_owned()),
+                (Err(error), _) => Err(NoHttp2::Failed(error.into())),
+                (Ok(()), None) => Err(NoHttp2::Failed(other("EOF"))),
                 // A server's first frame begins with its length in three bytes, of which the first one is 0.
                 (Ok(()), Some(0)) => Ok(()),
-                (Ok(()), Some(b'H')) => Err(HTTP_1.to_owned()),
-                (Ok(()), Some(_)) => Err("unknown protocol".to_owned()),
+                (Ok(()), Some(b'H')) => Err(NoHttp2::Http1),
+                (Ok(()), Some(_)) => Err(NoHttp2::Failed(other("unknown protocol"))),
             });
         }
         Poll::Ready(result)

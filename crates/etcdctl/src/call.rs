@@ -90,7 +90,7 @@ pub async fn connect_bulk(mut options: Options, flags: &Flags) -> Result<Client,
 /// Returns the failure of a command that cannot create a client.
 pub fn connection_failure(error: Error) -> Failure {
     match error {
-        Error::Files(error) => Failure::args(error),
+        Error::Files(error) => Failure::from(error).with_code(code::BAD_ARGS),
         error => Failure::new(code::CONNECTION, error),
     }
 }

@@ -33,9 +33,9 @@ pub async fn run(args: Vec<Bytes>) -> Result<(), Failure> {
             Ok(())
         }
         Err(error) => {
-            eprintln!("Error: {}\n{}", error.text, error.hint);
-            if let Some(hint) = offline::hints::find(hints::USAGE, &error.text) {
-                eprintln!("{hint}");
+            eprintln!("Error: {}\n{}", error.invalid, error.hint);
+            if let Some(hint) = hints::of_usage(&error.invalid) {
+                eprintln!("{}", offline::hints::line(hint));
             }
             Err(Failure::silent(code::GENERAL))
         }
@@ -45,9 +45,8 @@ pub async fn run(args: Vec<Bytes>) -> Result<(), Failure> {
 /// Adds the cause and the next step to the failure of a command.
 fn explain(failure: Failure) -> Failure {
     let error = failure.text.as_deref().unwrap_or_default();
-    let tables = [hints::FAILURES, offline::hints::FAILURES];
     let mut lines = connections::explain(&failure);
-    lines.extend(tables.into_iter().find_map(|table| offline::hints::find(table, error)));
+    lines.extend(hints::find(&failure).map(offline::hints::line));
     lines.extend(hints::of_variables().filter(|_| !error.is_empty()));
     offline::hints::add(failure, &lines)
 }

@@ -1,23 +1,17 @@
 //! Next steps for common errors. The errors themselves keep the texts of etcd.
 
-use offline::hints::Hints;
+use std::io;
 
-const DIAGNOSTIC: &str = "run 'etcdctl diagnostic', which looks for missing or slow members";
-const MEMBER_ID: &str =
+use cli::Failure;
+use cli::flag::Invalid;
+
+pub const MEMBER_ID: &str =
     "give the hexadecimal id of a current member, which is the first column of 'etcdctl member list'";
-const PEER_URLS: &str =
-    "give --peer-urls with scheme, host and port, such as --peer-urls=http://10.0.0.2:2380";
-const FORMAT: &str = "every command supports -w simple, and most support -w json";
-const PUT: &str = "to write a key, use 'etcdctl put KEY VALUE'";
-const DEL: &str = "to delete a key, use 'etcdctl del KEY'";
+const DIAGNOSTIC: &str = "run 'etcdctl diagnostic', which looks for missing or slow members";
 const VERSION: &str = "use 'etcdctl version'";
-const ENDPOINTS: &str = "name the servers with --endpoints";
-const TLS_FLAGS: &str = "the flags for TLS are --cacert, --cert and --key";
-pub const TXN: &str = "give comparisons such as value(\"KEY\") = \"1\", then commands such as put KEY VALUE for success, then \
-                   those for failure, and an empty line after each of the three parts";
 
-/// For errors of commands.
-pub const FAILURES: &Hints = &[
+/// The errors of etcd's API, each with its next step. The protocol identifies them only by their texts.
+const OF_SERVER: &[(&str, &str)] = &[
     ("etcdserver: user name is empty", "authentication is enabled; add --user=NAME, or set ETCDCTL_USER"),
     (
         "invalid user ID or password",
@@ -36,12 +30,6 @@ pub const FAILURES: &Hints = &[
         "the lease has ended or never existed, or its id is not in hexadecimal; see 'etcdctl lease list', or run \
          'etcdctl lease grant SECONDS'",
     ),
-    ("bad member ID arg", MEMBER_ID),
-    (
-        "expecting ID in Hex",
-        "give the id as 'etcdctl lease list' shows it; printf %x converts a decimal one, as in JSON",
-    ),
-    ("bad TTL", "give the time in seconds, without a unit"),
     ("required revision has been compacted", "that part of the history is deleted; give a later revision"),
     ("is a future revision", "'etcdctl endpoint status -w fields' shows the current revision"),
     ("database space exceeded", "run 'etcdctl diagnostic' to see how to free space"),
@@ -54,73 +42,69 @@ pub const FAILURES: &Hints = &[
         "split the data, or raise --max-request-bytes of etcdctl and of all members",
     ),
     ("key is not provided", "the key is empty; check the argument, which may be an unset variable"),
-    (
-        "get command needs one argument",
-        "give a key; all keys are --prefix \"\", and 'etcdctl ls' lists them by folder",
-    ),
-    ("del command needs one argument", "give a key, or with --prefix the beginning of keys"),
-    ("bad number of arguments", "give one key, or --prefix \"\" for all keys; a command follows after --"),
-    (
-        "; got ",
-        "put the key and the value of a comparison in double quotes, as in mod(\"KEY\") > \"0\", with spaces around the operator",
-    ),
-    ("malformed comparison", TXN),
-    ("invalid txn", TXN),
     ("etcdserver: no leader", DIAGNOSTIC),
     ("etcdserver: request timed out", DIAGNOSTIC),
     ("etcdserver: unhealthy cluster", DIAGNOSTIC),
     ("etcdserver: member not found", MEMBER_ID),
     ("bad leader transferee", "give the id of a voting member from 'etcdctl member list'"),
-    ("member peer urls not provided", PEER_URLS),
-    ("first path segment in URL cannot contain colon", PEER_URLS),
-    ("unsupported output format", FORMAT),
-    ("not supported as output format", FORMAT),
-    (
-        "KeyFile and CertFile must both be present",
-        "give both --cert and --key; the certificate of a CA goes in --cacert",
-    ),
-    (
-        "snapshot must be requested to one selected node",
-        "name a single member in --endpoints or ETCDCTL_ENDPOINTS",
-    ),
-    (
-        ": permission denied",
-        "this user may not use that file or a directory above it; use sudo, or ask its owner for a copy or a chmod",
-    ),
 ];
 
-/// For errors in the command line. Many come from guides to the v2 API.
-pub const USAGE: &Hints = &[
-    ("unknown command \"set\"", PUT),
-    ("unknown command \"mk\"", PUT),
-    ("unknown command \"update\"", PUT),
-    ("unknown command \"rm\"", DEL),
-    ("unknown command \"delete\"", DEL),
-    ("unknown command \"rmdir\"", "to delete a folder, use 'etcdctl del --prefix FOLDER/'"),
-    ("unknown command \"mkdir\"", "folders need not be created; use 'etcdctl put FOLDER/KEY VALUE'"),
-    ("unknown command \"cluster-health\"", "use 'etcdctl endpoint health --cluster'"),
-    (
-        "unknown command \"backup\"",
-        "use 'etcdctl snapshot save FILE', or 'etcdutl backup' for a continuous backup",
-    ),
-    ("unknown flag: --version", VERSION),
-    ("unknown shorthand flag: 'v' in -v", VERSION),
-    (
-        "unknown flag: --ttl",
-        "keys expire with a lease; run 'etcdctl lease grant SECONDS', and give its id to 'etcdctl put --lease=ID'",
-    ),
-    (
-        "unknown shorthand flag",
-        "if this is a key or a value, put -- before it, as in 'etcdctl put -- KEY -5'",
-    ),
-    ("missing unit in duration", "add a unit, as in 5s"),
-    ("unknown flag: --endpoint", ENDPOINTS),
-    ("unknown flag: --peers", ENDPOINTS),
-    ("unknown flag: --ca-file", TLS_FLAGS),
-    ("unknown flag: --cert-file", TLS_FLAGS),
-    ("unknown flag: --key-file", TLS_FLAGS),
-    ("unknown flag: --recursive", "--prefix selects all keys that begin with the argument"),
-];
+/// Returns the next step after a command has failed.
+pub fn find(failure: &Failure) -> Option<&'static str> {
+    offline::hints::find(failure)
+        .or_else(|| of_files(failure))
+        .or_else(|| of_server(failure.text.as_deref()?))
+}
+
+/// Returns the next step for an error that a server has sent, unless advice follows it, after a semicolon.
+pub fn of_server(error: &str) -> Option<&'static str> {
+    let lacks_advice = |part: &str| error.split_once(part).is_some_and(|(_, rest)| !rest.contains(';'));
+    OF_SERVER.iter().find(|(part, _)| lacks_advice(part)).map(|(_, hint)| *hint)
+}
+
+fn of_files(failure: &Failure) -> Option<&'static str> {
+    let kind = match failure.cause().map(tls::Error::kind) {
+        Some(tls::ErrorKind::IncompletePair) => {
+            return Some("give both --cert and --key; the certificate of a CA goes in --cacert");
+        }
+        Some(tls::ErrorKind::File { kind, .. }) => *kind,
+        _ => failure.cause::<io::Error>()?.kind(),
+    };
+    (kind == io::ErrorKind::PermissionDenied).then_some(
+        "this user may not use that file or a directory above it; use sudo, or ask its owner for a copy or a chmod",
+    )
+}
+
+/// Returns the next step after an error in the command line. Many come from guides to the v2 API.
+pub fn of_usage(invalid: &Invalid) -> Option<&'static str> {
+    Some(match invalid {
+        Invalid::UnknownCommand { word, .. } => match word.as_str() {
+            "set" | "mk" | "update" => "to write a key, use 'etcdctl put KEY VALUE'",
+            "rm" | "delete" => "to delete a key, use 'etcdctl del KEY'",
+            "rmdir" => "to delete a folder, use 'etcdctl del --prefix FOLDER/'",
+            "mkdir" => "folders need not be created; use 'etcdctl put FOLDER/KEY VALUE'",
+            "cluster-health" => "use 'etcdctl endpoint health --cluster'",
+            "backup" => "use 'etcdctl snapshot save FILE', or 'etcdutl backup' for a continuous backup",
+            _ => return None,
+        },
+        Invalid::UnknownFlag(name) => match name.as_str() {
+            "version" => VERSION,
+            "ttl" => {
+                "keys expire with a lease; run 'etcdctl lease grant SECONDS', and give its id to 'etcdctl put --lease=ID'"
+            }
+            "endpoint" | "peers" => "name the servers with --endpoints",
+            "ca-file" | "cert-file" | "key-file" => "the flags for TLS are --cacert, --cert and --key",
+            "recursive" => "--prefix selects all keys that begin with the argument",
+            _ => return None,
+        },
+        Invalid::UnknownShorthand { letter: 'v', .. } => VERSION,
+        Invalid::UnknownShorthand { .. } => {
+            "if this is a key or a value, put -- before it, as in 'etcdctl put -- KEY -5'"
+        }
+        Invalid::NoUnit(_) => "add a unit, as in 5s",
+        Invalid::Other(_) => return None,
+    })
+}
 
 /// Names the variables of etcdctl in which a file has left quotes or a carriage return.
 pub fn of_variables() -> impl Iterator<Item = String> {

@@ -51,6 +51,6 @@ pub async fn connect(call: &mut Call) -> Result<(Client, Option<String>), Failur
 
 /// Like [`call::connection_failure`], without control characters from the server.
 pub fn connection_failure(error: client::Error) -> Failure {
-    let Failure { code, text } = call::connection_failure(error);
-    Failure { code, text: text.as_deref().map(cli::printable) }
+    let failure = call::connection_failure(error);
+    Failure { text: failure.text.as_deref().map(cli::printable), ..failure }
 }

@@ -3,6 +3,8 @@ use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
+use cli::failure::{Failure, code};
+
 /// The file `<path>.part`, which becomes `path`. Dropping the value without saving it removes the file.
 pub struct NewFile {
     path: String,
@@ -13,15 +15,19 @@ pub struct NewFile {
 
 impl NewFile {
     /// Creates the file. Only its owner can read it.
-    pub fn create(path: &str) -> Result<NewFile, String> {
-        check_target(path)?;
+    pub fn create(path: &str) -> Result<NewFile, Failure> {
+        let refused = |text| Failure::new(code::GENERAL, text);
+        check_target(path).map_err(refused)?;
         let part = format!("{path}.part");
-        let failed = |error| format!("could not open {part} (open {part}: {})", golang::io_error(&error));
+        let failed = |error| {
+            let text = format!("could not open {part} (open {part}: {})", golang::io_error(&error));
+            Failure { text: Some(text), ..Failure::from(error) }
+        };
         // Truncated only under the lock, because another process may be writing the file.
         let opened = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&part);
         let file = opened.map_err(failed)?;
         if !offline::try_lock(&file, Path::new(&part)) {
-            return Err(format!("could not open {part}: another process is writing this file"));
+            return Err(refused(format!("could not open {part}: another process is writing this file")));
         }
         file.set_len(0).map_err(failed)?;
         Ok(NewFile { path: path.to_owned(), part, file, is_complete: false })
@@ -99,7 +105,7 @@ mod tests {
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
         let new = NewFile::create(&path).unwrap();
         fs::write(new.part(), "content").unwrap();
-        assert!(NewFile::create(&path).is_err_and(|error| error.contains("another process")));
+        assert!(NewFile::create(&path).is_err_and(|error| error.text.unwrap().contains("another process")));
         assert!(!Path::new(&path).exists());
         new.save().unwrap();
         assert_eq!(fs::read_to_string(&path).unwrap(), "content");

@@ -14,21 +14,24 @@ use std::os::unix::ffi::OsStringExt;
 use bytes::Bytes;
 use cli::Parsed;
 use cli::failure::{Failure, code};
-use offline::hints::{self, Hints};
-use offline::{Command, file, log, print};
+use cli::flag::Invalid;
+use offline::{Command, file, hints, log, print};
 use terminal::progress;
 
-const USE_ETCDCTL: &str = "etcdutl works on files, and never on a running cluster; for that, use etcdctl";
-const OMIT_FLAG: &str = "etcdutl works on files, and changes no running cluster; omit the flag";
-/// For errors in the command line.
-const USAGE_HINTS: &Hints = &[
-    ("unknown flag: --endpoints", OMIT_FLAG),
-    ("unknown flag: --cacert", OMIT_FLAG),
-    ("unknown command \"get\"", USE_ETCDCTL),
-    ("unknown command \"put\"", USE_ETCDCTL),
-    ("unknown command \"member\"", USE_ETCDCTL),
-    ("unknown command \"endpoint\"", USE_ETCDCTL),
-];
+/// Returns the next step after an error in the command line.
+fn usage_hint(invalid: &Invalid) -> Option<&'static str> {
+    match invalid {
+        Invalid::UnknownFlag(name) if ["endpoints", "cacert"].contains(&name.as_str()) => {
+            Some("etcdutl works on files, and changes no running cluster; omit the flag")
+        }
+        Invalid::UnknownCommand { word, .. }
+            if ["get", "put", "member", "endpoint"].contains(&word.as_str()) =>
+        {
+            Some("etcdutl works on files, and never on a running cluster; for that, use etcdctl")
+        }
+        _ => None,
+    }
+}
 
 fn main() {
     cli::init();
@@ -44,14 +47,13 @@ fn main() {
             Ok(())
         }
         Err(error) => {
-            eprintln!("Error: {}\n{}", error.text, error.hint);
+            eprintln!("Error: {}\n{}", error.invalid, error.hint);
             // Go's etcdutl prints such errors twice.
-            Err(Failure::new(code::GENERAL, error.text))
+            Err(Failure { hint: usage_hint(&error.invalid), ..Failure::new(code::GENERAL, error.invalid) })
         }
     };
     if let Err(failure) = result.and_then(|()| cli::output::check()) {
-        let error = failure.text.as_deref().unwrap_or_default();
-        let hint = [USAGE_HINTS, hints::FAILURES].into_iter().find_map(|table| hints::find(table, error));
+        let hint = hints::find(&failure).map(hints::line);
         hints::add(failure, hint.as_slice()).exit();
     }
 }

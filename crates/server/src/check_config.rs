@@ -9,10 +9,11 @@ use supervisor::StartError;
 use supervisor::config::Config;
 
 use crate::config::{self, Exit};
+use crate::hints::Mistake;
 use crate::log::{self, Level};
 
 /// Reports the warnings and the first error on standard error, whatever outputs the member has.
-pub fn run(mut config: Config) -> ExitCode {
+pub fn run(mut config: Config, mistakes: &[Mistake]) -> ExitCode {
     // Standard error is always open.
     let _ = log::start(&log::Options {
         level: Level::Warn,
@@ -25,7 +26,7 @@ pub fn run(mut config: Config) -> ExitCode {
     match checked {
         Ok(()) => Exit { stdout: "the configuration is valid\n".into(), ..Exit::default() }.end(),
         Err(error) => {
-            let status = Exit::invalid_config(error.to_string()).end();
+            let status = Exit::invalid_config(error.as_ref(), mistakes).end();
             log::flush();
             status
         }
@@ -42,8 +43,7 @@ fn check(config: &Config) -> Result<(), StartError> {
     // Rotation creates the directory of the log.
     let logs = config.log.outputs.iter().filter(is_file).filter(|_| !config.log.rotate);
     for path in logs.chain([&config.audit.path]).filter(|path| !path.is_empty()) {
-        check_writable(path.as_ref())
-            .map_err(|error| format!("open {path}: {}", golang::io_error(&error)))?;
+        check_writable(path.as_ref()).map_err(golang::OpError::file("open", path))?;
     }
 
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

@@ -1,107 +1,191 @@
 //! The cause and the next step for a failed start. The errors themselves keep the texts of etcd.
 //!
-//! A mistake that was found in the settings comes first. Otherwise the error chooses a hint, which must therefore be true for
-//! all its causes, or list them as possibilities.
+//! A mistake that was found in the settings comes first. Otherwise the variant of the error chooses a hint, which must
+//! therefore be true for all its causes, or list them as possibilities.
 
-use std::cell::RefCell;
+use std::error::Error;
+use std::io::{self, ErrorKind};
 
-use crate::log::{self, Level, Line, Value};
+use golang::OpError;
+use supervisor::{BootstrapError, End, InitialClusterError};
+
+use crate::log::{self, Level, Line};
+
+pub const URL: &str =
+    "write each URL with scheme, host and port, and nothing else, such as http://10.0.0.1:2379";
 
 /// Something wrong in the settings.
+#[derive(Clone, Debug)]
 pub struct Mistake {
     /// What is wrong, and what to write instead.
     pub text: String,
-    /// Parts of the errors that it causes.
-    pub signs: Vec<String>,
+    /// An error about one of these comes from the mistake.
+    pub subjects: Vec<Subject>,
 }
 
-thread_local! {
-    /// The thread that reads the settings also reports a failed start.
-    static MISTAKES: RefCell<Vec<Mistake>> = RefCell::default();
+/// What an error is about.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Subject {
+    Flag(&'static str),
+    Path(String),
+    /// A port that is in use.
+    Port(u16),
+    /// The members that this one wants to join.
+    OtherMembers,
 }
 
-const URL: &str = "write each URL with scheme, host and port, and nothing else, such as http://10.0.0.1:2379";
-const PROXY: &str =
-    "a proxy of etcd v2 has used the data directory; move its folder 'proxy' away, or correct --data-dir";
-
-/// Parts of errors, each with its hint. The first that matches applies.
-#[rustfmt::skip]
-const HINTS: &[(&str, &str)] = &[
-    ("address already in use", "another etcd or program listens there, which 'ss -ltnp' names; stop it, or listen on another port"),
-    ("cannot assign requested address", "this machine does not have that address, or not yet; in --listen-client-urls and --listen-peer-urls, use one of its own, or 0.0.0.0"),
-    ("bind: permission denied", "this user may not listen there; use a port above 1023, or a socket in a directory of this user"),
-    ("expected IP in URL for binding", "a member listens only on an IP address; use an IP address of this machine or 0.0.0.0 there, and names in the flags that advertise it"),
-    ("first path segment in URL", URL),
-    ("URL scheme must be", URL),
-    ("URL must not contain a path", URL),
-    ("does not have the form \"host:port\"", URL),
-    ("--advertise-client-urls is required", "the member must know how clients reach it; add --advertise-client-urls, such as http://10.0.0.1:2379"),
-    ("couldn't find local name", "--initial-cluster has no entry for the --name of this member; set --name to its name in that list, where each entry is NAME=URL"),
-    ("missing from --initial-advertise-peer-urls", "this member has other peer URLs than --initial-cluster gives for its --name; set --initial-advertise-peer-urls to exactly those, or correct the name or the list"),
-    ("failed to resolve", "a peer URL in --initial-cluster differs from those in 'etcdctl member list', and a name does not resolve; correct the URL, or the DNS entry"),
-    ("has duplicate url", "two members have the same peer URL; give each its own in --initial-cluster"),
-    ("error validating peerURLs", "the cluster has other members than --initial-cluster; run 'etcdctl member add' for this one unless 'etcdctl member list' has it, and list exactly those members"),
-    ("cannot fetch cluster info", "no other member of --initial-cluster has answered. They may be down or unreachable, or refuse the peer certificate. For a new cluster, set --initial-cluster-state=new"),
-    ("has already been bootstrapped", "the cluster knows a member with this peer URL, but this one has no data; correct --data-dir, or if the data is lost, run 'etcdctl member replace' with its name"),
-    ("incompatible with current running cluster", "the cluster has another version; set --emulated-version to the one that 'etcdctl endpoint status' shows"),
-    ("failed to list data directory: Permission denied", "the user of etcd may not read the data directory; check the owner and the mode of it and its parents, and any SELinux label"),
-    ("failed to list data directory", "the data directory cannot be read; correct --data-dir"),
-    ("both member and proxy directories", PROXY),
-    ("v2 http proxy", PROXY),
-    ("unrecognized level", "set --log-level to debug, info, warn, error, panic or fatal"),
-    ("must be provided for client url", "an https URL needs a certificate; add --cert-file and --key-file, which 'etcdutl init' can create"),
-    ("KeyFile and CertFile", "TLS needs a certificate and its key; give both, for peers in --peer-cert-file and --peer-key-file"),
-    ("private key type does not match", "the key belongs to another certificate; give the two files that were created together"),
-    ("private key does not match", "the key belongs to another certificate; give the two files that were created together"),
-    ("failed to find any PEM data", "the file has no intact certificate or key in PEM; give the right one, or if it is in DER or PKCS #12, convert it with openssl"),
-    ("no such file or directory", "that file or its directory does not exist; correct the path, or mount it into the container"),
-    ("permission denied", "the user of etcd may not use that file; check the owner and the mode of it and its directories, and any SELinux label"),
-    ("No space left on device", "the disk has no free space or inodes; enlarge it, or delete files of other programs, but none in member/wal"),
-    ("CompactionRetention", "the retention is invalid; give --auto-compaction-retention a time such as 30m or 24h, or a number of revisions"),
-    ("found data inconsistency with peers", "this member and another have different data; keep its files, and run 'etcdctl diagnostic' at the others"),
-];
-
-/// Forgets the mistakes of earlier settings.
-pub fn forget() {
-    MISTAKES.take();
+/// What the variant of an error shows.
+#[derive(Default)]
+struct Diagnosis {
+    hint: Option<&'static str>,
+    subjects: Vec<Subject>,
 }
 
-/// Records mistakes, for the case that the start fails.
-pub fn note(mistakes: impl IntoIterator<Item = Mistake>) {
-    MISTAKES.with_borrow_mut(|known| known.extend(mistakes));
-}
-
-/// Returns the mistakes that `error` shows. Without one, returns its hint, unless it has advice of its own, after a
-/// semicolon.
-fn find(error: &str) -> Vec<String> {
-    let causes = MISTAKES.with_borrow(|known| {
-        let causes = known.iter().filter(|mistake| mistake.signs.iter().any(|sign| error.contains(sign)));
-        Vec::from_iter(causes.map(|mistake| mistake.text.clone()))
-    });
-    if !causes.is_empty() || error.contains("; ") {
-        return causes;
+impl Diagnosis {
+    fn new(hint: &'static str, flags: &[&'static str]) -> Diagnosis {
+        Diagnosis { hint: Some(hint), subjects: flags.iter().copied().map(Subject::Flag).collect() }
     }
-    // Errors of the system come in Go's spelling and in Rust's.
-    let error = error.to_lowercase();
-    Vec::from_iter(
-        HINTS.iter().find(|(part, _)| error.contains(&part.to_lowercase())).map(|(_, hint)| (*hint).into()),
-    )
 }
 
-/// Returns the hints for an error as lines of text, which follow all that etcd prints.
-pub fn lines(error: &str) -> String {
-    find(error).iter().fold(String::new(), |text, hint| format!("{text}Hint: {hint}\n"))
+/// Returns the mistakes that cause `error`. Without one, returns its hint, if it has one.
+pub fn find(error: &(dyn Error + 'static), mistakes: &[Mistake]) -> Vec<String> {
+    let mut chain = std::iter::successors(Some(error), |&error| error.source());
+    let Diagnosis { hint, subjects } = chain.find_map(diagnose).unwrap_or_default();
+    choose(&subjects, hint, mistakes)
 }
 
-/// Writes the `last` line of a failed start. Its hint comes first, because scripts read the last line.
-pub fn write_with_hint(last: &Line) {
-    let error = match last.fields.iter().find(|(name, _)| name == "error") {
-        Some((_, Value::Text(error))) => error.as_str(),
-        _ => "",
+/// Returns the mistakes about one of `subjects`, or else `hint`.
+pub fn choose(subjects: &[Subject], hint: Option<&str>, mistakes: &[Mistake]) -> Vec<String> {
+    let is_cause = |mistake: &&Mistake| mistake.subjects.iter().any(|subject| subjects.contains(subject));
+    let causes = Vec::from_iter(mistakes.iter().filter(is_cause).map(|mistake| mistake.text.clone()));
+    if causes.is_empty() { Vec::from_iter(hint.map(String::from)) } else { causes }
+}
+
+fn diagnose(error: &(dyn Error + 'static)) -> Option<Diagnosis> {
+    if let Some(error) = error.downcast_ref() {
+        of_bootstrap(error)
+    } else if let Some(error) = error.downcast_ref() {
+        Some(of_operation(error))
+    } else if let Some(error) = error.downcast_ref() {
+        of_tls(error)
+    } else if let Some(End::Inconsistent(_)) = error.downcast_ref() {
+        let hint = "this member and another have different data; keep its files, and run 'etcdctl diagnostic' at the others";
+        Some(Diagnosis::new(hint, &[]))
+    } else {
+        None
+    }
+}
+
+#[rustfmt::skip]
+fn of_bootstrap(error: &BootstrapError) -> Option<Diagnosis> {
+    const LIST: &str = "initial-cluster";
+    const STATE: &str = "initial-cluster-state";
+    Some(match error {
+        BootstrapError::InvalidList(error) | BootstrapError::InitialCluster(error) => match error {
+            InitialClusterError::NoUrl(_) => Diagnosis { hint: None, subjects: vec![Subject::Flag(LIST)] },
+            InitialClusterError::InvalidUrl(_) => Diagnosis::new(URL, &[LIST]),
+            InitialClusterError::DuplicateUrl(_) => Diagnosis::new(
+                "two members have the same peer URL; give each its own in --initial-cluster", &[]),
+            InitialClusterError::UnknownName(_) => Diagnosis::new(
+                "--initial-cluster has no entry for the --name of this member; set --name to its name in that list, where each entry is NAME=URL",
+                &["name", LIST]),
+            InitialClusterError::NotAdvertised { .. } => Diagnosis::new(
+                "this member has other peer URLs than --initial-cluster gives for its --name; set --initial-advertise-peer-urls to exactly those, or correct the name or the list",
+                &[LIST, "initial-advertise-peer-urls"]),
+        },
+        BootstrapError::OtherMembers { is_unresolved: true, .. } => Diagnosis::new(
+            "a peer URL in --initial-cluster differs from those in 'etcdctl member list', and a name does not resolve; correct the URL, or the DNS entry",
+            &[LIST]),
+        BootstrapError::OtherMembers { .. } => Diagnosis::new(
+            "the cluster has other members than --initial-cluster; run 'etcdctl member add' for this one unless 'etcdctl member list' has it, and list exactly those members",
+            &[LIST]),
+        BootstrapError::NoAnswer(_) => Diagnosis {
+            hint: Some("no other member of --initial-cluster has answered. They may be down or unreachable, or refuse the peer certificate. For a new cluster, set --initial-cluster-state=new"),
+            subjects: vec![Subject::Flag(LIST), Subject::Flag(STATE), Subject::OtherMembers],
+        },
+        BootstrapError::AlreadyBootstrapped(_) => Diagnosis::new(
+            "the cluster knows a member with this peer URL, but this one has no data; correct --data-dir, or if the data is lost, run 'etcdctl member replace' with its name",
+            &[STATE]),
+        BootstrapError::Incompatible => Diagnosis::new(
+            "the cluster has another version; set --emulated-version to the one that 'etcdctl endpoint status' shows", &[]),
+        BootstrapError::DataDir(_) => {
+            let mut chain = std::iter::successors(error.source(), |&error| error.source());
+            let hint = chain.find_map(io_kind).and_then(of_file)?;
+            Diagnosis::new(hint, &["data-dir", "wal-dir"])
+        }
+        _ => return None,
+    })
+}
+
+fn io_kind(error: &(dyn Error + 'static)) -> Option<ErrorKind> {
+    let shared = error.downcast_ref::<std::sync::Arc<io::Error>>().map(|error| &**error);
+    error.downcast_ref::<io::Error>().or(shared).map(io::Error::kind)
+}
+
+fn of_operation(error: &OpError) -> Diagnosis {
+    let (subject, hint) = match error {
+        OpError::File { path, source, .. } => (Subject::Path(path.clone()), of_file(source.kind())),
+        OpError::BindUnix { path, source } => {
+            (Subject::Path(path.clone()), of_listener(source.kind()).or(of_file(source.kind())))
+        }
+        OpError::BindTcp { address, source } if source.kind() == ErrorKind::AddrInUse => {
+            (Subject::Port(address.port()), of_listener(source.kind()))
+        }
+        OpError::BindTcp { source, .. } => {
+            return Diagnosis { hint: of_listener(source.kind()), subjects: Vec::new() };
+        }
     };
-    // A semicolon in a message of etcd begins no advice.
-    for hint in find(&format!("{}: {error}", last.message.replace(';', ","))) {
-        log::write(&Line { level: Level::Error, message: hint.into(), fields: Vec::new(), ..last.clone() });
+    Diagnosis { hint, subjects: vec![subject] }
+}
+
+#[rustfmt::skip]
+fn of_listener(kind: ErrorKind) -> Option<&'static str> {
+    Some(match kind {
+        ErrorKind::AddrInUse => "another etcd or program listens there, which 'ss -ltnp' names; stop it, or listen on another port",
+        ErrorKind::AddrNotAvailable => "this machine does not have that address, or not yet; in --listen-client-urls and --listen-peer-urls, use one of its own, or 0.0.0.0",
+        ErrorKind::PermissionDenied => "this user may not listen there; use a port above 1023, or a socket in a directory of this user",
+        _ => return None,
+    })
+}
+
+#[rustfmt::skip]
+fn of_file(kind: ErrorKind) -> Option<&'static str> {
+    Some(match kind {
+        ErrorKind::NotFound => "that file or its directory does not exist; correct the path, or mount it into the container",
+        ErrorKind::PermissionDenied => "the user of etcd may not use that file; check the owner and the mode of it and its directories, and any SELinux label",
+        ErrorKind::StorageFull => "the disk has no free space or inodes; enlarge it, or delete files of other programs, but none in member/wal",
+        _ => return None,
+    })
+}
+
+#[rustfmt::skip]
+fn of_tls(error: &tls::Error) -> Option<Diagnosis> {
+    let hint = match error.kind() {
+        tls::ErrorKind::File { path, kind } => {
+            return Some(Diagnosis { hint: of_file(*kind), subjects: vec![Subject::Path(path.clone())] });
+        }
+        tls::ErrorKind::IncompletePair => "TLS needs a certificate and its key; give both, for peers in --peer-cert-file and --peer-key-file",
+        tls::ErrorKind::WrongKey => "the key belongs to another certificate; give the two files that were created together",
+        tls::ErrorKind::NoPem => "the file has no intact certificate or key in PEM; give the right one, or if it is in DER or PKCS #12, convert it with openssl",
+        _ => return None,
+    };
+    Some(Diagnosis::new(hint, &[]))
+}
+
+/// Returns hints as lines of text, which follow all that etcd prints.
+pub fn lines(hints: &[String]) -> String {
+    hints.iter().fold(String::new(), |text, hint| format!("{text}Hint: {hint}\n"))
+}
+
+/// Writes the `last` line of a failed start. Its hints come first, because scripts read the last line.
+pub fn write(hints: &[String], last: &Line) {
+    for hint in hints {
+        log::write(&Line {
+            level: Level::Error,
+            message: hint.clone().into(),
+            fields: Vec::new(),
+            ..last.clone()
+        });
     }
     log::write(last);
 }

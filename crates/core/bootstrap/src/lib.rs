@@ -14,21 +14,44 @@ use sha1::{Digest, Sha1};
 use store::Member;
 use wal::{Wal, codec};
 
+/// Why the members of a new cluster are invalid. The texts are etcd's, except the first.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    /// An entry is only a name.
+    #[error("{0:?} has no peer URL; write each member as NAME=URL, with a name that contains no comma")]
+    NoUrl(String),
+    /// A URL cannot be parsed.
+    #[error("{0}")]
+    InvalidUrl(String),
+    /// A URL occurs twice in this list.
+    #[error("initial cluster {0} has duplicate url")]
+    DuplicateUrl(String),
+    /// No member has this name.
+    #[error("couldn't find local name {0:?} in the initial cluster configuration")]
+    UnknownName(String),
+    /// A member advertises other URLs than the list has for it.
+    #[error("--initial-cluster has {listed} but missing from --initial-advertise-peer-urls={advertised}")]
+    NotAdvertised {
+        /// The name and the URLs in the list.
+        listed: String,
+        /// The advertised URLs, and any error of resolving them.
+        advertised: String,
+    },
+}
+
 /// Parses `name=url,name=url`. Returns the members with their sorted peer URLs. Spaces are part of the name.
 ///
 /// # Errors
 /// A name contains a comma, or a URL is invalid. The latter has etcd's message.
-pub fn parse(cluster: &str) -> Result<BTreeMap<&str, Vec<Url>>, String> {
+pub fn parse(cluster: &str) -> Result<BTreeMap<&str, Vec<Url>>, Error> {
     let mut members: BTreeMap<&str, Vec<Url>> = BTreeMap::new();
     let mut pairs = cluster.split(',').filter(|pair| !pair.is_empty()).peekable();
     while let Some(pair) = pairs.next() {
         if !pair.contains('=') && !pair.contains("://") && pairs.peek().is_some() {
-            return Err(format!(
-                "{pair:?} has no peer URL; write each member as NAME=URL, with a name that contains no comma"
-            ));
+            return Err(Error::NoUrl(pair.into()));
         }
         let (name, url) = pair.split_once('=').unwrap_or((pair, ""));
-        members.entry(name).or_default().push(Url::parse(url)?);
+        members.entry(name).or_default().push(Url::parse(url).map_err(Error::InvalidUrl)?);
     }
     members.values_mut().for_each(|urls| urls.sort_by_key(Url::to_string));
     Ok(members)
@@ -38,7 +61,7 @@ pub fn parse(cluster: &str) -> Result<BTreeMap<&str, Vec<Url>>, String> {
 ///
 /// # Errors
 /// Returns an error if a URL occurs twice, in one member or in two.
-pub fn members(named: BTreeMap<&str, Vec<Url>>, token: &str) -> Result<Vec<Member>, String> {
+pub fn members(named: BTreeMap<&str, Vec<Url>>, token: &str) -> Result<Vec<Member>, Error> {
     let member = |(name, urls): (&str, Vec<Url>)| {
         let peer_urls: Vec<String> = urls.iter().map(Url::to_string).collect();
         let id = member_id(&peer_urls, token, None);
@@ -50,7 +73,7 @@ pub fn members(named: BTreeMap<&str, Vec<Url>>, token: &str) -> Result<Vec<Membe
     if urls.windows(2).any(|pair| pair[0] == pair[1]) {
         let pairs = members.iter().flat_map(|m| m.peer_urls.iter().map(|url| format!("{}={url}", m.name)));
         let sorted_pairs: Vec<String> = pairs.collect::<BTreeSet<_>>().into_iter().collect();
-        return Err(format!("initial cluster {} has duplicate url", sorted_pairs.join(",")));
+        return Err(Error::DuplicateUrl(sorted_pairs.join(",")));
     }
     members.sort_by_key(|m| m.id);
     Ok(members)
@@ -60,9 +83,8 @@ pub fn members(named: BTreeMap<&str, Vec<Url>>, token: &str) -> Result<Vec<Membe
 ///
 /// # Errors
 /// Returns an error if there is no such member.
-pub fn find_member<'a>(members: &'a [Member], name: &str) -> Result<&'a Member, String> {
-    let missing = || format!("couldn't find local name {name:?} in the initial cluster configuration");
-    members.iter().find(|member| member.name == name).ok_or_else(missing)
+pub fn find_member<'a>(members: &'a [Member], name: &str) -> Result<&'a Member, Error> {
+    members.iter().find(|member| member.name == name).ok_or_else(|| Error::UnknownName(name.into()))
 }
 
 /// Time for which etcd waits until the host names of peer URLs can be resolved.
@@ -85,7 +107,7 @@ pub fn check_advertised(
     advertised: &[Url],
     lookup: Lookup,
     retry: Retry<'_>,
-) -> Result<(), String> {
+) -> Result<(), Error> {
     let mut advertised: Vec<String> = advertised.iter().map(ToString::to_string).collect();
     advertised.sort();
     let cause = match same_addresses(&advertised, &member.peer_urls, lookup, retry) {
@@ -93,12 +115,10 @@ pub fn check_advertised(
         Ok(false) => String::new(),
         Err(unresolved) => format!(" ({unresolved})"),
     };
-    Err(format!(
-        "--initial-cluster has {}={} but missing from --initial-advertise-peer-urls={}{cause}",
-        member.name,
-        member.peer_urls.join(","),
-        advertised.join(",")
-    ))
+    Err(Error::NotAdvertised {
+        listed: format!("{}={}", member.name, member.peer_urls.join(",")),
+        advertised: advertised.join(",") + &cause,
+    })
 }
 
 /// Returns whether two lists contain literally the same URLs.
@@ -242,7 +262,7 @@ mod tests {
     #[test]
     fn members_with_the_same_url_are_refused() {
         let error = members(parse("b=http://h:1,a=http://h:1").unwrap(), "").unwrap_err();
-        assert_eq!(error, "initial cluster a=http://h:1,b=http://h:1 has duplicate url");
+        assert_eq!(error.to_string(), "initial cluster a=http://h:1,b=http://h:1 has duplicate url");
     }
 
     #[test]
@@ -250,8 +270,8 @@ mod tests {
         let one = cluster("default=http://localhost:2380", "");
         let check = |url| check_advertised(&one[0], &[Url::parse(url).unwrap()], lookup, &|_, _| false);
         assert_eq!(check("http://127.0.0.1:2380"), Ok(()));
-        assert!(check("http://127.0.0.2:2380").unwrap_err().contains("missing from"));
-        assert!(check("https://127.0.0.1:2380").unwrap_err().contains("missing from"));
+        assert!(matches!(check("http://127.0.0.2:2380"), Err(Error::NotAdvertised { .. })));
+        assert!(matches!(check("https://127.0.0.1:2380"), Err(Error::NotAdvertised { .. })));
     }
 
     #[test]

@@ -54,8 +54,9 @@ impl List {
         if pairs.is_empty() {
             return Err("it names no member; write one NAME=URL on each line".into());
         }
-        let members = bootstrap::members(bootstrap::parse(&pairs.join(","))?, "")
-            .map_err(|_| "it has a URL twice; give each member its own")?;
+        let members =
+            bootstrap::members(bootstrap::parse(&pairs.join(",")).map_err(|error| error.to_string())?, "")
+                .map_err(|_| "it has a URL twice; give each member its own")?;
         let mut list = Vec::from_iter(
             members.into_iter().map(|Member { name, peer_urls, .. }| Listed { name, peer_urls }),
         );

@@ -45,7 +45,7 @@ pub fn request(flags: &Flags, args: &[Bytes]) -> Result<DeleteRangeRequest, Fail
         [key, end] => (key, Some(end)),
         _ => {
             let text = "del command needs one argument as key and an optional argument as range_end";
-            return Err(Failure::args(text));
+            return Err(Failure::args(text).with_hint("give a key, or with --prefix the beginning of keys"));
         }
     };
     if flags.is_on("prefix") && flags.is_on("from-key") {

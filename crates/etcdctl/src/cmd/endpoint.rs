@@ -98,8 +98,8 @@ async fn health(mut call: Call) -> Result<(), Failure> {
     if all.iter().all(|health| health.error.is_empty()) {
         Ok(())
     } else {
-        let hint = all.iter().find_map(|health| offline::hints::find(crate::hints::FAILURES, &health.error));
-        Err(offline::hints::add(Failure::new(code::GENERAL, "unhealthy cluster"), hint.as_slice()))
+        let hint = all.iter().find_map(|health| crate::hints::of_server(&health.error));
+        Err(Failure { hint, ..Failure::new(code::GENERAL, "unhealthy cluster") })
     }
 }
 

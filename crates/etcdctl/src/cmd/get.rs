@@ -107,7 +107,8 @@ pub fn request(flags: &Flags, args: &[Bytes]) -> Result<RangeRequest, Failure> {
     let Some(key) = args.first() else {
         return Err(Failure::args(
             "get command needs one argument as key and an optional argument as range_end",
-        ));
+        )
+        .with_hint("give a key; all keys are --prefix \"\", and 'etcdctl ls' lists them by folder"));
     };
     if flags.is_on("prefix") && flags.is_on("from-key") {
         return Err(Failure::args("`--prefix` and `--from-key` cannot be set at the same time, choose one"));

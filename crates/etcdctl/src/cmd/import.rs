@@ -317,6 +317,6 @@ fn explain(error: Error) -> Failure {
 }
 
 /// Adds a line to the text of a failure.
-pub fn with_note(Failure { code, text }: Failure, note: &str) -> Failure {
-    Failure::new(code, format!("{}\n{note}", text.unwrap_or_default()))
+pub fn with_note(failure: Failure, note: &str) -> Failure {
+    Failure { text: Some(format!("{}\n{note}", failure.text.as_deref().unwrap_or_default())), ..failure }
 }

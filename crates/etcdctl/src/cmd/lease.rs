@@ -66,8 +66,9 @@ async fn grant(mut call: Call) -> Result<(), Failure> {
     if call.args.len() != 1 {
         return Err(Failure::args("lease grant command needs TTL argument"));
     }
-    let ttl =
-        golang::parse_int(&call.text(0)?, 10).map_err(|error| Failure::args(format!("bad TTL ({error})")))?;
+    let ttl = golang::parse_int(&call.text(0)?, 10).map_err(|error| {
+        Failure::args(format!("bad TTL ({error})")).with_hint("give the time in seconds, without a unit")
+    })?;
     let session = call.session().await?;
     let granted = session.client.lease_grant(LeaseGrantRequest { ttl, id: 0 }).await;
     let response =

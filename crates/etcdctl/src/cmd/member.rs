@@ -165,18 +165,23 @@ fn member_id(call: &Call) -> Result<u64, Failure> {
     if call.args.len() != 1 {
         return Err(Failure::args("member ID is not provided"));
     }
-    golang::parse_uint(&call.text(0)?, 16)
-        .map_err(|error| Failure::args(format!("bad member ID arg ({error}), expecting ID in Hex")))
+    golang::parse_uint(&call.text(0)?, 16).map_err(|error| {
+        Failure::args(format!("bad member ID arg ({error}), expecting ID in Hex"))
+            .with_hint(crate::hints::MEMBER_ID)
+    })
 }
+
+const PEER_URLS: &str =
+    "give --peer-urls with scheme, host and port, such as --peer-urls=http://10.0.0.2:2380";
 
 /// Returns the peer URLs as given. Invalid ones are rejected before a request is sent.
 fn peer_urls(call: &Call) -> Result<Vec<String>, Failure> {
     let urls = match call.flags.text("peer-urls") {
-        "" => return Err(Failure::args("member peer urls not provided")),
+        "" => return Err(Failure::args("member peer urls not provided").with_hint(PEER_URLS)),
         urls => urls.split(',').map(str::to_owned).collect::<Vec<_>>(),
     };
     urls.iter()
         .try_for_each(|url| golang::Url::parse(url).map(drop))
-        .map_err(|text| Failure::new(code::GENERAL, text))?;
+        .map_err(|text| Failure::new(code::GENERAL, text).with_hint(PEER_URLS))?;
     Ok(urls)
 }

@@ -111,6 +111,9 @@ fn is_linearizable(letter: &str, display_value: &str) -> Result<bool, Failure> {
 
 /// Parses a hexadecimal lease id. `what` is its name in the error message.
 fn lease_id(text: &str, what: &str) -> Result<i64, Failure> {
-    golang::parse_int(text, 16)
-        .map_err(|error| Failure::args(format!("bad {what} ({error}), expecting ID in Hex")))
+    golang::parse_int(text, 16).map_err(|error| {
+        Failure::args(format!("bad {what} ({error}), expecting ID in Hex")).with_hint(
+            "give the id as 'etcdctl lease list' shows it; printf %x converts a decimal one, as in JSON",
+        )
+    })
 }

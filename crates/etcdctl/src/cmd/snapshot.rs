@@ -87,14 +87,17 @@ async fn save(mut call: Call) -> Result<(), Failure> {
     if endpoints.len() != 1 {
         let list = endpoints.join(" ");
         let text = format!("snapshot must be requested to one selected node, not multiple [{list}]");
-        return Err(Failure::new(code::INTERRUPTED, text));
+        let hint = "name a single member in --endpoints or ETCDCTL_ENDPOINTS";
+        return Err(Failure::new(code::INTERRUPTED, text).with_hint(hint));
     }
     let limit = call.flags.changed("command-timeout").then_some(session.command_timeout);
     let client = session.client.clone().with_timeout(limit);
+    let new = (path != STDOUT).then(|| NewFile::create(&path)).transpose();
+    let new = new.map_err(|failure| failure.with_code(code::INTERRUPTED))?;
     let fetching = async {
-        match path == STDOUT {
-            true => download(&client, Output::Stdout).await,
-            false => fetch(&client, &path).await,
+        match new {
+            None => download(&client, Output::Stdout).await,
+            Some(new) => fetch(&client, new, &path).await,
         }
     };
     let fetched = match limit {
@@ -116,8 +119,7 @@ async fn save(mut call: Call) -> Result<(), Failure> {
 
 /// Downloads the snapshot to `<path>.part`, verifies and syncs the file, and renames it. Returns the storage version of
 /// the server.
-async fn fetch(client: &Client, path: &str) -> Result<String, String> {
-    let new = NewFile::create(path)?;
+async fn fetch(client: &Client, new: NewFile, path: &str) -> Result<String, String> {
     info(None, "created temporary db file", &[("path", new.part())]);
     let file = Writer::open(Path::new(new.part())).map_err(write_error)?;
     let version = download(client, Output::File(file)).await?;

@@ -45,6 +45,11 @@ async fn txn(mut call: Call) -> Result<(), Failure> {
     session.show(&Output::Txn(&response))
 }
 
+const FORM: &str = "give comparisons such as value(\"KEY\") = \"1\", then commands such as put KEY VALUE for success, then \
+                    those for failure, and an empty line after each of the three parts";
+const QUOTES: &str = "put the key and the value of a comparison in double quotes, as in mod(\"KEY\") > \"0\", with spaces \
+                      around the operator";
+
 fn bad_input_error(text: impl std::fmt::Display) -> Failure {
     Failure::new(code::BAD_INPUT, text)
 }
@@ -64,10 +69,7 @@ fn parse_section<T>(
         cli::stdio::input().read_until(b'\n', &mut line).map_err(bad_input_error)?;
         match std::str::from_utf8(&line).map_or(line.trim_ascii(), |text| text.trim().as_bytes()) {
             _ if !line.ends_with(b"\n") => {
-                return Err(offline::hints::add(
-                    bad_input_error("EOF"),
-                    &[format!("Hint: {}", crate::hints::TXN)],
-                ));
+                return Err(bad_input_error("EOF").with_hint(FORM));
             }
             [] => return Ok(items),
             line => items.push(read(line)?),
@@ -79,9 +81,9 @@ fn operation(line: &[u8]) -> Result<RequestOp, Failure> {
     let words: Vec<Bytes> = words(line)?.into_iter().map(Bytes::from).collect();
     let line = String::from_utf8_lossy(line);
     if words.len() < 2 {
-        return Err(bad_input_error(format!("invalid txn compare request: {line}")));
+        return Err(bad_input_error(format!("invalid txn compare request: {line}")).with_hint(FORM));
     }
-    let invalid = || bad_input_error(format!("invalid txn request: {line}"));
+    let invalid = || bad_input_error(format!("invalid txn request: {line}")).with_hint(FORM);
     let known = match &words[0][..] {
         b"get" => get::FLAGS,
         b"put" => put::FLAGS,
@@ -101,18 +103,21 @@ fn operation(line: &[u8]) -> Result<RequestOp, Failure> {
 /// Parses a compare: `target("key") OP "value"`.
 fn compare(line: &[u8]) -> Result<Compare, Failure> {
     let line = String::from_utf8_lossy(line);
-    let malformed = |note: String| bad_input_error(format!("malformed comparison: {line}{note}"));
+    let malformed =
+        |note: String| bad_input_error(format!("malformed comparison: {line}{note}")).with_hint(FORM);
     let (target, rest) = line.split_once('(').ok_or_else(|| malformed(String::new()))?;
     let (target, rest) = (target.trim(), rest.trim_start());
     let Some((key, rest)) = parse_quoted(rest) else {
-        return Err(malformed(format!("; got {target}(\"\")  \"\"")));
+        return Err(malformed(format!("; got {target}(\"\")  \"\"")).with_hint(QUOTES));
     };
     let rest = rest.trim_start().strip_prefix(')').ok_or_else(|| malformed(String::new()))?;
     // As in etcdctl, there must be a blank before the operator.
     let rest = if rest.starts_with(char::is_whitespace) { rest.trim_start() } else { "" };
     let (operator, rest) = rest.split_once(char::is_whitespace).unwrap_or((rest, ""));
     let Some((value, _)) = parse_quoted(rest.trim_start()) else {
-        return Err(malformed(format!("; got {target}({}) {operator} \"\"", golang::quote(&key))));
+        return Err(
+            malformed(format!("; got {target}({}) {operator} \"\"", golang::quote(&key))).with_hint(QUOTES)
+        );
     };
     let result = match operator {
         "=" => CompareResult::Equal,
@@ -124,7 +129,7 @@ fn compare(line: &[u8]) -> Result<Compare, Failure> {
     let text = String::from_utf8_lossy(&value).into_owned();
     let number = |base| {
         golang::parse_int(&text, base)
-            .map_err(|_| bad_input_error(format!("invalid txn compare request: {line}")))
+            .map_err(|_| bad_input_error(format!("invalid txn compare request: {line}")).with_hint(FORM))
     };
     let (target, union) = match target {
         "ver" | "version" => (CompareTarget::Version, TargetUnion::Version(number(10)?)),

@@ -22,6 +22,8 @@ use crate::help;
 use crate::print::{Output, Style};
 use crate::words::words;
 
+const ARGUMENTS: &str = "give one key, or --prefix \"\" for all keys; a command follows after --";
+
 pub static COMMAND: Command = Command {
     usage: "watch [options] [key or prefix] [range_end] [--] [exec-command arg1 arg2 ...]",
     group: help::KEY_VALUE,
@@ -93,18 +95,22 @@ fn plan(args: &[Bytes], line: &[Bytes], environment: &Environment) -> Result<Pla
     let separator = line.iter().position(|word| word == "--");
     let command_words = separator.map_or(0, |at| line.len() - at - 1);
     if separator.is_some() && command_words == 0 {
-        return Err(Failure::args("bad number of arguments (found separator --, but no commands)"));
+        return Err(Failure::args("bad number of arguments (found separator --, but no commands)")
+            .with_hint(ARGUMENTS));
     }
     let (keys, command) = args.split_at(args.len().saturating_sub(command_words));
     let command = command.to_vec();
     match keys {
-        [] if environment.key.is_empty() => Err(Failure::args("bad number of arguments")),
+        [] if environment.key.is_empty() => {
+            Err(Failure::args("bad number of arguments").with_hint(ARGUMENTS))
+        }
         [] => {
             let range_end = Some(environment.range_end.clone()).filter(|end| !end.is_empty());
             Ok(Plan { key: environment.key.clone(), range_end, command })
         }
         _ if !environment.key.is_empty() => {
-            Err(Failure::args("bad number of arguments (found conflicting environment key)"))
+            Err(Failure::args("bad number of arguments (found conflicting environment key)")
+                .with_hint(ARGUMENTS))
         }
         [key, range_end] => Ok(Plan { key: key.clone(), range_end: Some(range_end.clone()), command }),
         [key, ..] => Ok(Plan { key: key.clone(), range_end: None, command }),

@@ -117,7 +117,7 @@ impl Style {
             Err(PrintError::Io(error)) => Err(error.into()),
             Err(PrintError::Unsupported) => {
                 let text = format!("{} not supported as output format", self.format.name());
-                Err(Failure::new(code::BAD_FEATURE, text))
+                Err(Failure::new(code::BAD_FEATURE, text).with_hint(cli::FORMAT_HINT))
             }
         }
     }

@@ -52,6 +52,7 @@ pub struct ClientTlsError(#[from] tls::Error);
 pub struct SelfSignedError {
     /// `client` or `peer`.
     pub side: &'static str,
+    #[source]
     error: tls::Error,
 }
 
@@ -158,8 +159,9 @@ fn acceptor(config: &Config, urls: &[Url], role: Role) -> Result<Option<Arc<Acce
     }
     let acceptor = Acceptor::new(&config.client_tls, &config.tls_protocols(), role);
     let acceptor = acceptor.inspect_err(|error| {
+        let lacks_suite = *error.kind() == tls::ErrorKind::NoSuiteForHttp2;
         let error = error.to_string();
-        if error.starts_with("http2: ") {
+        if lacks_suite {
             log::error!("Configure https server failed", "error" = &error);
         } else if config.enable_grpc_gateway {
             log::error!("registerGateway failed", "error" = &error);
@@ -199,9 +201,8 @@ fn peer_acceptor(config: &Config) -> Result<Option<Arc<Acceptor>>, StartError> {
     // Peers do not use TLS on Unix sockets, even with the scheme `unixs`.
     let https_url = config.listen_peer_urls.iter().find(|url| url.scheme == Scheme::Https);
     if let Some(url) = https_url.filter(|_| files.is_empty()) {
-        return Err(
-            format!("cannot listen on TLS for {}: KeyFile and CertFile are not presented", url.host).into()
-        );
+        let text = format!("cannot listen on TLS for {}: KeyFile and CertFile are not presented", url.host);
+        return Err(tls::Error::of(tls::ErrorKind::IncompletePair, text).into());
     }
     let acceptor = https_url.map(|_| Acceptor::new(files, &config.tls_protocols(), Role::Peer));
     let acceptor = acceptor.transpose()?.map(Arc::new);

@@ -14,18 +14,24 @@ pub struct Problem {
     pub text: String,
     /// Whether etcd finds the problem only when it starts.
     pub is_late: bool,
+    /// The next step, if the text is etcd's and lacks one.
+    pub hint: Option<&'static str>,
     /// The error of the library, which names fields, if the library enforces the rule.
     embedded: Option<String>,
 }
 
 impl Problem {
+    fn with_hint(self, hint: &'static str) -> Problem {
+        Problem { hint: Some(hint), ..self }
+    }
+
     fn also_embedded(self, text: impl Into<String>) -> Problem {
         Problem { embedded: Some(text.into()), ..self }
     }
 }
 
 fn flags(text: impl Into<String>) -> Problem {
-    Problem { text: text.into(), is_late: false, embedded: None }
+    Problem { text: text.into(), is_late: false, hint: None, embedded: None }
 }
 
 fn late(text: String) -> Problem {
@@ -63,7 +69,9 @@ pub fn embedded(c: &Config) -> Result<(), String> {
 fn check_urls(c: &Config, problems: &mut Vec<Problem>) {
     let check_bindable = |urls: &[Url], problems: &mut Vec<Problem>| {
         let bad = urls.iter().find(|u| !can_bind(u));
-        problems.extend(bad.map(|u| flags(format!("expected IP in URL for binding ({u})"))));
+        let hint = "a member listens only on an IP address; use an IP address of this machine or 0.0.0.0 there, and names in \
+                    the flags that advertise it";
+        problems.extend(bad.map(|u| flags(format!("expected IP in URL for binding ({u})")).with_hint(hint)));
     };
     check_bindable(&c.listen_peer_urls, problems);
     check_bindable(&c.listen_client_urls, problems);
@@ -193,7 +201,9 @@ fn check_tls(c: &Config, problems: &mut Vec<Problem>) {
 /// Checks for errors that etcd detects only when it starts.
 fn check_start(c: &Config, problems: &mut Vec<Problem>) {
     if let Err(reason) = c.auto_compaction() {
-        let problem = late(format!("error parsing CompactionRetention: {reason}"));
+        let problem = late(format!("error parsing CompactionRetention: {reason}")).with_hint(
+            "the retention is invalid; give --auto-compaction-retention a time such as 30m or 24h, or a number of revisions",
+        );
         problems.push(problem.also_embedded(format!("auto_compaction_retention: {reason}")));
     }
     if let Err(reason) = c.compaction_minimum() {
@@ -215,12 +225,16 @@ fn check_start(c: &Config, problems: &mut Vec<Problem>) {
     let clients = c.listen_client_urls.iter().chain(&c.listen_client_http_urls);
     if let Some(url) = clients.clone().find(|u| u.scheme.is_secure()).filter(|_| no_client_tls) {
         let scheme = if url.is_socket_file() { "unixs" } else { "HTTPS" };
-        fail(format!(
+        let text = format!(
             "TLS key/cert (--cert-file, --key-file) must be provided for client url {url} with {scheme} scheme"
+        );
+        problems.push(late(text).with_hint(
+            "an https URL needs a certificate; add --cert-file and --key-file, which 'etcdutl init' can create",
         ));
     }
     if no_client_tls && c.listen_metrics_urls.iter().any(|u| u.scheme.is_secure()) {
-        fail("client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url".into());
+        let text = "client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url";
+        problems.push(late(text.into()));
     }
 }
 

@@ -12,7 +12,7 @@ use super::features::FeatureGates;
 ///
 /// Fields have the values that were configured, so 0 may mean "use the default". Methods return the effective values.
 /// Later releases add fields, so begin with the default, and change what you need.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, PartialEq)]
 pub struct Config {
     // --- member ---
     /// Name of the member.
@@ -471,6 +471,16 @@ impl Config {
             Duration::ZERO => Duration::from_secs(600),
             given => given.max(Duration::from_millis(100)),
         }
+    }
+}
+
+/// Shows only which member is meant, because several fields hold passwords.
+impl std::fmt::Debug for Config {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Config")
+            .field("name", &self.name)
+            .field("data_dir", &self.data_dir)
+            .finish_non_exhaustive()
     }
 }
 

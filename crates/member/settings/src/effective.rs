@@ -120,7 +120,7 @@ impl Config {
     ///
     /// # Errors
     /// A URL is invalid. The text is etcd's.
-    pub fn initial_members(&self) -> Result<BTreeMap<&str, Vec<Url>>, String> {
+    pub fn initial_members(&self) -> Result<BTreeMap<&str, Vec<Url>>, bootstrap::Error> {
         bootstrap::parse(&self.initial_cluster)
     }
 }

@@ -14,6 +14,18 @@ pub enum Error {
     DataDir(#[from] DataDirError),
     #[error("{0}")]
     Config(String),
+    #[error("error setting up initial cluster: {0}")]
+    InvalidList(bootstrap::Error),
+    #[error(transparent)]
+    InitialCluster(#[from] bootstrap::Error),
+    #[error("cannot fetch cluster info from peer urls: {0}")]
+    NoAnswer(String),
+    #[error("error validating peerURLs {cluster}: {reason}")]
+    OtherMembers { cluster: String, reason: String, is_unresolved: bool },
+    #[error("incompatible with current running cluster")]
+    Incompatible,
+    #[error("member {0:x} has already been bootstrapped")]
+    AlreadyBootstrapped(u64),
     #[error("failed to join discovery cluster ({0})")]
     Discovery(#[from] registry::Error),
     #[error("this member advertises {advertised}, but its data belongs to the member at {stored}")]
@@ -37,7 +49,7 @@ impl Error {
             Error::DataDir(error) => error.finding(),
             Error::Moved { .. } => Some(Finding::Moved),
             Error::Repair(fatal) => fatal.finding(),
-            Error::Config(_) | Error::Discovery(_) | Error::Other(_) => None,
+            _ => None,
         }
     }
 

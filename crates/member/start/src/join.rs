@@ -46,11 +46,10 @@ pub async fn find(config: &Config, dialer: &Dialer) -> Result<Option<Cluster>, E
     }
     let is_acceptable = |cluster: &Cluster| is_expected(&local, cluster, &config.name);
     let found = rpc_client::cluster(dialer, &others, CLUSTER_TIMEOUT, true, is_acceptable).await;
-    let cluster =
-        found.map_err(|error| Error::Config(format!("cannot fetch cluster info from peer urls: {error}")))?;
+    let cluster = found.map_err(|error| Error::NoAnswer(error.to_string()))?;
     let own = match_members(&local, &cluster, &config.name, &wait_for_dns())?;
     if !is_compatible(&cluster, own.id, config, dialer).await {
-        return Err(Error::Config("incompatible with current running cluster".into()));
+        return Err(Error::Incompatible);
     }
     Ok(Some(cluster))
 }
@@ -77,7 +76,7 @@ pub(crate) async fn refuse_if_known(
     };
     let known = cluster.members.iter().any(|m| m.id == own.id && !m.client_urls.is_empty());
     match known {
-        true => Err(Error::Config(format!("member {:x} has already been bootstrapped", own.id))),
+        true => Err(Error::AlreadyBootstrapped(own.id)),
         false => Ok(()),
     }
 }
@@ -90,11 +89,11 @@ pub fn match_members(
     name: &str,
     retry: Retry<'_>,
 ) -> Result<Member, Error> {
-    let mismatch = |reason: String| {
-        Err(Error::Config(format!("error validating peerURLs {}: {reason}", format_cluster(cluster))))
+    let mismatch = |reason: String, is_unresolved| {
+        Err(Error::OtherMembers { cluster: format_cluster(cluster), reason, is_unresolved })
     };
     if cluster.members.len() != local.len() {
-        return mismatch("member count is unequal".into());
+        return mismatch("member count is unequal".into(), false);
     }
     // Members that match literally are not resolved, because the name of a member that is down may be missing in DNS.
     let is_listed =
@@ -115,11 +114,10 @@ pub fn match_members(
         let Some(configured) =
             literal.or_else(|| spelled_differently.iter().copied().find(has_same_addresses))
         else {
-            return mismatch(format!(
-                "PeerURLs: no match found for existing member ({:x}, [{}]){cause}",
-                member.id,
-                member.peer_urls.join(" ")
-            ));
+            let urls = member.peer_urls.join(" ");
+            let reason =
+                format!("PeerURLs: no match found for existing member ({:x}, [{urls}]){cause}", member.id);
+            return mismatch(reason, !cause.is_empty());
         };
         if configured.name == name {
             own = Some(Member { name: name.to_owned(), ..member.clone() });
@@ -127,7 +125,7 @@ pub fn match_members(
     }
     match own {
         Some(own) => Ok(own),
-        None => mismatch(format!("no member of the cluster has the peer URLs given for {name}")),
+        None => mismatch(format!("no member of the cluster has the peer URLs given for {name}"), false),
     }
 }
 

@@ -53,6 +53,7 @@ pub use self::open::open;
 pub use self::repair::Repairer;
 pub use self::unusable::finish_setting_aside;
 use self::wait::{Obstacle, Outcome, Wait};
+pub use bootstrap::Error as InitialClusterError;
 
 /// Permissions of directories that the member creates.
 const DIR_PERMISSIONS: u32 = 0o700;
@@ -344,7 +345,7 @@ pub fn new_cluster(config: &Config) -> Result<(Vec<store::Member>, u64), Error> 
 }
 
 fn own_member<'a>(initial: &'a [store::Member], config: &Config) -> Result<&'a store::Member, Error> {
-    bootstrap::find_member(initial, &config.name).map_err(Error::Config)
+    bootstrap::find_member(initial, &config.name).map_err(Error::InitialCluster)
 }
 
 /// Returns the members of `--initial-cluster` with their ids, sorted by id.
@@ -352,10 +353,8 @@ fn own_member<'a>(initial: &'a [store::Member], config: &Config) -> Result<&'a s
 /// # Errors
 /// A URL is invalid or given twice.
 pub fn initial_members(config: &Config) -> Result<Vec<store::Member>, Error> {
-    let named = config
-        .initial_members()
-        .map_err(|reason| Error::Config(format!("error setting up initial cluster: {reason}")))?;
-    bootstrap::members(named, &config.initial_cluster_token).map_err(Error::Config)
+    let named = config.initial_members().map_err(Error::InvalidList)?;
+    Ok(bootstrap::members(named, &config.initial_cluster_token)?)
 }
 
 fn check_advertised(config: &Config, own: &store::Member) -> Result<(), Error> {
@@ -365,7 +364,7 @@ fn check_advertised(config: &Config, own: &store::Member) -> Result<(), Error> {
         nonblocking::net::lookup_blocking,
         &wait_for_dns(),
     )
-    .map_err(Error::Config)
+    .map_err(Error::InitialCluster)
 }
 
 /// Returns an [`bootstrap::Retry`] that waits for host names as long as etcd does. The name of a new pod appears in DNS

@@ -19,7 +19,7 @@ pub use lifecycle::permits_wait;
 pub use replica::{BUS_ERROR_MARKER, without_advice};
 pub use running::RunningMember;
 pub use settings as config;
-pub use start::Error as BootstrapError;
+pub use start::{Error as BootstrapError, InitialClusterError};
 pub use wiring::check;
 // For the fuzz targets and the tests of the program.
 #[doc(hidden)]

@@ -29,7 +29,8 @@ async fn read_file(path: String) -> io::Result<Vec<u8>> {
 
 /// Reads `--members-file`.
 pub async fn read(config: &Config) -> Result<List, String> {
-    let bytes = read_file(config.members_file.clone()).await.map_err(|error| error.to_string());
+    let bytes = read_file(config.members_file.clone()).await;
+    let bytes = bytes.map_err(|error| format!("{error}; correct --members-file, or the owner of the file"));
     bytes.and_then(List::parse).map_err(|error| format!("{}: {error}", config.members_file))
 }
 

@@ -1,17 +1,18 @@
 //! Listeners and connections on TCP ports and Unix sockets.
 
+use std::error::Error;
 use std::fmt;
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::os::fd::AsFd;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use golang::{Scheme, Url};
+use golang::{OpError, Scheme, Url};
 use rustix::net::sockopt;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpSocket, TcpStream, UnixSocket, UnixStream};
@@ -47,10 +48,10 @@ impl Listener {
     ///
     /// # Errors
     /// Returns the error text of Go's `net.Listen`.
-    pub fn bind(url: &Url, reuse_port: bool) -> Result<Listener, String> {
+    pub fn bind(url: &Url, reuse_port: bool) -> Result<Listener, Box<dyn Error + Send + Sync>> {
         match url.scheme {
             Scheme::Http | Scheme::Https => bind_tcp(url, reuse_port),
-            Scheme::Unix | Scheme::Unixs => bind_unix(Path::new(&url.host)),
+            Scheme::Unix | Scheme::Unixs => Ok(bind_unix(&url.host)?),
         }
     }
 
@@ -108,7 +109,7 @@ impl Listener {
     }
 }
 
-fn bind_tcp(url: &Url, reuse_port: bool) -> Result<Listener, String> {
+fn bind_tcp(url: &Url, reuse_port: bool) -> Result<Listener, Box<dyn Error + Send + Sync>> {
     let host = url.host_name();
     let port: u16 = match url.port() {
         "" => 0,
@@ -139,7 +140,7 @@ fn bind_tcp(url: &Url, reuse_port: bool) -> Result<Listener, String> {
         socket.bind(address)?;
         socket.listen(BACKLOG)
     };
-    listen().map(Listener::Tcp).map_err(|e| format!("listen tcp {address}: bind: {}", golang::io_error(&e)))
+    Ok(Listener::Tcp(listen().map_err(|source| OpError::BindTcp { address: *address, source })?))
 }
 
 /// Returns a socket and the address to bind it to. A wildcard takes both families if the host has IPv6.
@@ -207,20 +208,19 @@ pub fn set_user_timeout(_: impl AsFd, _: Duration) -> io::Result<()> {
 }
 
 /// Replaces an existing socket file, as etcd does.
-fn bind_unix(path: &Path) -> Result<Listener, String> {
-    let error_text = |doing: &str, e: &io::Error| format!("{doing}: {}", golang::io_error(e));
+fn bind_unix(path: &str) -> Result<Listener, OpError> {
     if let Err(e) = std::fs::remove_file(path)
         && e.kind() != io::ErrorKind::NotFound
     {
-        return Err(error_text(&format!("remove {}", path.display()), &e));
+        return Err(OpError::file("remove", path)(e));
     }
     let listen = || -> io::Result<Listener> {
         let socket = UnixSocket::new_stream()?;
         socket.bind(path)?;
-        let file = SocketFile(path.to_owned());
+        let file = SocketFile(path.into());
         Ok(Listener::Unix(socket.listen(BACKLOG)?, file))
     };
-    listen().map_err(|e| error_text(&format!("listen unix {}: bind", path.display()), &e))
+    listen().map_err(|source| OpError::BindUnix { path: path.into(), source })
 }
 
 /// An accepted connection that is not yet registered with a runtime.

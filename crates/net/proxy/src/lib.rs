@@ -73,7 +73,7 @@ impl Invocation {
                 Ok(())
             }
             Ok(Parsed::Words(_)) => Ok(()),
-            Err(UsageError { text, hint }) => Err(format!("Error: {text}\n{}", hint.trim_end())),
+            Err(UsageError { invalid, hint }) => Err(format!("Error: {invalid}\n{}", hint.trim_end())),
         };
         result.map_or_else(
             |text| {

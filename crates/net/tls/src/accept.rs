@@ -165,9 +165,12 @@ impl Acceptor {
         if cert.is_empty() != key.is_empty() {
             let key = redact_pkcs11_pin(key);
             // The text is etcd's, including the stray bracket.
-            return Err(Error::new(format!(
-                "ClientKeyFile and ClientCertFile must both be present or both absent: key: {key}, cert: {cert}]"
-            )));
+            return Err(Error::of(
+                crate::ErrorKind::IncompletePair,
+                format!(
+                    "ClientKeyFile and ClientCertFile must both be present or both absent: key: {key}, cert: {cert}]"
+                ),
+            ));
         }
         if !cert.is_empty() {
             pem::key_pair(cert, key)?;
@@ -235,9 +238,9 @@ impl Acceptor {
         let handshake = StartHandshake::from_parts(accepted, socket).into_stream(config);
         let result = timeout_at(start + timeout, handshake).await.map_err(|_| timeout_error(remote))?;
         let stream = result.map_err(|error| {
-            if let Some((text, names)) = verifier.and_then(|verifier| verifier.take_refusal()) {
-                names.iter().for_each(|names| rejected.set_names(names));
-                return text;
+            if let Some(refusal) = verifier.and_then(|verifier| verifier.take_refusal()) {
+                refusal.names.iter().for_each(|names| rejected.set_names(names));
+                return refusal.error.to_string();
             }
             let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
             let text = inner.and_then(|inner| client_hello::describe(inner, &received));
@@ -251,7 +254,7 @@ impl Acceptor {
                 (&credentials.trust, connection.peer_certificates())
         {
             let checked = trust.check(leaf, chain, None, Usage::Client, UnixTime::now());
-            checked.map_err(|refusal| refusal.text)?;
+            checked.map_err(|refusal| refusal.error.to_string())?;
         }
         Ok((stream, credentials.trust.clone()))
     }

@@ -16,7 +16,7 @@ pub(crate) async fn check(names: &Names, remote: IpAddr) -> Result<(), String> {
         return Ok(());
     }
     if !names.ip_addresses.is_empty() {
-        let checked = names.check_host(&remote.to_string());
+        let checked = names.check_host(&remote.to_string()).map_err(|crate::chain::Invalid(_, text)| text);
         if checked.is_ok() || names.dns_names.is_empty() {
             return checked;
         }

@@ -8,8 +8,9 @@ use x509_parser::prelude::FromDer;
 use x509_parser::public_key::PublicKey;
 use x509_parser::x509::{AttributeTypeAndValue, SubjectPublicKeyInfo};
 
+use crate::Defect;
 use crate::Error;
-use crate::chain::{Name, alternative_names};
+use crate::chain::{Invalid, Name, alternative_names};
 
 /// Number of names from which an error gives their count instead of a list.
 const LISTED_NAMES_MAX: usize = 100;
@@ -102,14 +103,15 @@ impl Names {
     }
 
     /// Checks that the certificate is valid for a host name or IP address. The error has the text of Go.
-    pub(crate) fn check_host(&self, host: &str) -> Result<(), String> {
+    pub(crate) fn check_host(&self, host: &str) -> Result<(), Invalid> {
         let bare = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(host);
         let (host, kind, valid): (_, _, Vec<String>) = match bare.parse::<IpAddr>() {
             Ok(address) if self.ip_addresses.contains(&address.to_canonical()) => return Ok(()),
             Ok(_) if self.ip_addresses.is_empty() => {
-                return Err(format!(
+                let text = format!(
                     "x509: cannot validate certificate for {bare} because it doesn't contain any IP SANs"
-                ));
+                );
+                return Err(Invalid(Defect::NoAddresses, text));
             }
             Ok(_) => (bare, "IP SANs", self.ip_addresses.iter().map(ToString::to_string).collect()),
             Err(_) if self.dns_names.iter().any(|pattern| matches(pattern, host)) => return Ok(()),
@@ -117,13 +119,20 @@ impl Names {
         };
         let has_alternative_names = !self.dns_names.is_empty() || !self.ip_addresses.is_empty();
         Err(if !has_alternative_names && matches(&self.common_name, host) {
-            "x509: certificate relies on legacy Common Name field, use SANs instead".into()
+            let text = "x509: certificate relies on legacy Common Name field, use SANs instead";
+            Invalid(Defect::CommonNameOnly, text.into())
         } else if valid.iter().all(String::is_empty) {
-            format!("x509: certificate is not valid for any names, but wanted to match {host}")
+            let text = format!("x509: certificate is not valid for any names, but wanted to match {host}");
+            Invalid(Defect::NoNames, text)
         } else if valid.len() >= LISTED_NAMES_MAX {
-            format!("x509: certificate is valid for {} {kind}, but none matched {host}", valid.len())
+            let text =
+                format!("x509: certificate is valid for {} {kind}, but none matched {host}", valid.len());
+            Invalid(Defect::OtherHost, text)
         } else {
-            format!("x509: certificate is valid for {}, not {host}", valid.join(", "))
+            Invalid(
+                Defect::OtherHost,
+                format!("x509: certificate is valid for {}, not {host}", valid.join(", ")),
+            )
         })
     }
 }

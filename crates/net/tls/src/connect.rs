@@ -16,7 +16,7 @@ use crate::ca_file::CaFile;
 use crate::files::{Reloadable, reloadable};
 use crate::recheck::Recheck;
 use crate::stream::Revocable;
-use crate::text::{error_text, tls_text};
+use crate::text::tls_text;
 use crate::trust::{Trust, Usage};
 use crate::verify::{AnyServer, Verifier};
 use crate::{ClientFiles, Error, Protocols, pem};
@@ -130,8 +130,8 @@ impl Connector {
         let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
         let stream = connector.connect(sni_name(host), socket).await;
         let stream = stream.map_err(|error| match verifier.and_then(|verifier| verifier.take_refusal()) {
-            Some((text, _)) => Error::new(text),
-            None => Error::new(error_text(&error)),
+            Some(refusal) => refusal.error,
+            None => Error::from(&error),
         })?;
         let mut registration = None;
         if let Some(recheck) = &self.recheck {

@@ -90,7 +90,8 @@ impl From<&Files> for ClientFiles {
 pub(crate) fn read(path: &str) -> Result<Vec<u8>, Error> {
     std::fs::read(path).map_err(|error| {
         let operation = if error.kind() == std::io::ErrorKind::IsADirectory { "read" } else { "open" };
-        Error::new(format!("{operation} {path}: {}", crate::text::io_reason(&error)))
+        let kind = crate::ErrorKind::File { path: path.into(), kind: error.kind() };
+        Error::of(kind, format!("{operation} {path}: {}", crate::text::io_reason(&error)))
     })
 }
 

@@ -39,7 +39,7 @@ pub fn generate_self_signed(dir: &Path, hosts: &[String], years: u32) -> Result<
     }
     let path =
         |name: &str| std::path::absolute(dir.join(name)).map(|path| path.to_string_lossy().into_owned());
-    let io = |error: std::io::Error| Error::new(format!("open {}: {}", dir.display(), io_reason(&error)));
+    let io = |error| open_error(&dir.display().to_string(), &error);
     let (cert_file, key_file) = (path("cert.pem").map_err(io)?, path("key.pem").map_err(io)?);
     let files = Files {
         client_cert_file: cert_file.clone(),
@@ -91,7 +91,12 @@ fn write(path: &str, mode: u32, block: &pem::Pem) -> Result<(), Error> {
     let text = pem::encode_config(block, config);
     let file = std::fs::OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(path);
     let written = file.and_then(|mut file| file.write_all(text.as_bytes()));
-    written.map_err(|error| Error::new(format!("open {path}: {}", io_reason(&error))))
+    written.map_err(|error| open_error(path, &error))
+}
+
+fn open_error(path: &str, error: &std::io::Error) -> Error {
+    let kind = crate::ErrorKind::File { path: path.into(), kind: error.kind() };
+    Error::of(kind, format!("open {path}: {}", io_reason(error)))
 }
 
 #[cfg(test)]

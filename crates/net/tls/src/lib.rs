@@ -16,6 +16,7 @@ mod certificate;
 mod chain;
 mod client_hello;
 mod connect;
+mod error;
 mod event;
 mod expiry;
 mod files;
@@ -42,30 +43,15 @@ pub use accept::{Acceptor, ClientCertificate, Rejected, Role, ServerStream};
 pub use certificate::common_name;
 pub use chain::is_not_for_clients;
 pub use connect::{ClientStream, Connector};
+pub use error::{Defect, Error, ErrorKind};
 pub use event::{Event, report_events};
 pub use expiry::{Expiry, certificate_expiries, server_expiry};
 pub use files::{ClientFiles, Files};
 pub use generate::{SelfSignedCert, generate_self_signed};
 pub use long_reads::LongReads;
 pub use revocation::check_revocation_list;
+pub use rustls::AlertDescription as Alert;
 pub use separation::peers_trust_client_ca;
 pub use stream::Revocable;
 pub use suites::Protocols;
-pub use text::{error_text, redact_pkcs11_pin};
-
-/// An error of certificates, settings or handshakes, with the text of etcd.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct Error(String);
-
-impl Error {
-    pub(crate) fn new(text: impl Into<String>) -> Error {
-        Error(text.into())
-    }
-}
-
-impl From<String> for Error {
-    fn from(text: String) -> Error {
-        Error(text)
-    }
-}
+pub use text::{alert_text, error_text, redact_pkcs11_pin};

@@ -17,7 +17,7 @@ use crate::chain::Certificate;
 #[cfg(feature = "pkcs11")]
 use crate::pkcs11::private_key as token_key;
 use crate::text::redact_pkcs11_pin;
-use crate::{Error, files};
+use crate::{Error, ErrorKind, files};
 
 const CERTIFICATE: &str = "CERTIFICATE";
 const PRIVATE_KEY: &str = "PRIVATE KEY";
@@ -39,7 +39,7 @@ pub(crate) fn key_pair(cert_file: &str, key_file: &str) -> Result<Arc<CertifiedK
     if cert_file.is_empty() || key_file.is_empty() {
         let key_file = redact_pkcs11_pin(key_file);
         let text = format!("KeyFile and CertFile must both be present[key: {key_file}, cert: {cert_file}]");
-        return Err(Error::new(text));
+        return Err(Error::of(ErrorKind::IncompletePair, text));
     }
     if key_file.starts_with(PKCS11) {
         let chain = certificates(cert_file)?;
@@ -145,7 +145,9 @@ fn chain(blocks: &[pem::Pem]) -> Result<Vec<CertificateDer<'static>>, Error> {
         return Ok(chain);
     }
     Err(Error::new(match blocks {
-        [] => "tls: failed to find any PEM data in certificate input".into(),
+        [] => {
+            return Err(Error::of(ErrorKind::NoPem, "tls: failed to find any PEM data in certificate input"));
+        }
         [only] if only.tag().ends_with(PRIVATE_KEY) => {
             "tls: failed to find certificate PEM data in certificate input, but did find a private key; \
              PEM inputs may have been switched"
@@ -167,7 +169,7 @@ fn private_key(
     let is_key = |tag: &str| tag == PRIVATE_KEY || tag.ends_with(" PRIVATE KEY");
     let Some(block) = blocks.iter().find(|block| is_key(block.tag())) else {
         return Err(Error::new(match blocks.as_slice() {
-            [] => "tls: failed to find any PEM data in key input".into(),
+            [] => return Err(Error::of(ErrorKind::NoPem, "tls: failed to find any PEM data in key input")),
             [only] if only.tag() == CERTIFICATE => {
                 "tls: found a certificate rather than a key in the PEM for the private key".into()
             }
@@ -189,10 +191,13 @@ fn private_key(
     }
     let same_type = SubjectPublicKeyInfo::from_der(spki.as_ref())
         .is_ok_and(|(_, key_info)| key_info.algorithm.algorithm == public_key.algorithm.algorithm);
-    Err(Error::new(match same_type {
-        true => "tls: private key does not match public key",
-        false => "tls: private key type does not match public key type",
-    }))
+    Err(Error::of(
+        ErrorKind::WrongKey,
+        match same_type {
+            true => "tls: private key does not match public key",
+            false => "tls: private key type does not match public key type",
+        },
+    ))
 }
 
 /// Returns an error if the certificate has an RSA key that is too short. `path` is the path of the key.

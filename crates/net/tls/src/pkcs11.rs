@@ -55,7 +55,7 @@ pub(crate) fn private_key(uri: &str, leaf: &CertificateDer<'_>) -> Result<Arc<dy
     let probe = b"balsa: is this the key of the certificate?";
     let signature = TokenSigner { token: token.clone(), scheme: schemes[0] }.signature(probe)?;
     if !is_signed_by(&spki, default_provider().signature_verification_algorithms.all, probe, &signature) {
-        return Err(Error::new("tls: private key does not match public key"));
+        return Err(Error::of(crate::ErrorKind::WrongKey, "tls: private key does not match public key"));
     }
     Ok(Arc::new(TokenKey { token, algorithm, schemes, spki }))
 }

@@ -110,11 +110,14 @@ impl Protocols {
         if self.cipher_suites.is_empty() || self.cipher_suites.iter().any(is_required) {
             return Ok(());
         }
-        Err(Error::new(format!(
-            "http2: TLSConfig.CipherSuites is missing an HTTP/2-required AES_128_GCM_SHA256 cipher (need at least one of \
+        Err(Error::of(
+            crate::ErrorKind::NoSuiteForHttp2,
+            format!(
+                "http2: TLSConfig.CipherSuites is missing an HTTP/2-required AES_128_GCM_SHA256 cipher (need at least one of \
              {} or {})",
-            HTTP2_SUITES[0], HTTP2_SUITES[1]
-        )))
+                HTTP2_SUITES[0], HTTP2_SUITES[1]
+            ),
+        ))
     }
 
     fn allows(&self, suite: &SupportedCipherSuite) -> bool {

@@ -51,7 +51,8 @@ pub(crate) fn tls_text(error: &rustls::Error) -> String {
     }
 }
 
-fn alert_text(alert: AlertDescription) -> String {
+/// Returns Go's name of an alert.
+pub fn alert_text(alert: AlertDescription) -> String {
     let text = match u8::from(alert) {
         0 => "close notify",
         10 => "unexpected message",

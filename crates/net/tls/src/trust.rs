@@ -8,7 +8,7 @@ use crate::allow::AllowList;
 use crate::certificate::Names;
 pub(crate) use crate::chain::Usage;
 use crate::chain::{self, Certificate, Invalid, Pool};
-use crate::{Error, files, pem};
+use crate::{Defect, Error, ErrorKind, files, pem};
 
 /// Trusted certificates and allow list for verifying the other side of a connection.
 #[derive(Debug)]
@@ -68,7 +68,7 @@ impl Trust {
         };
         let leaf = decode(leaf)?;
         let intermediates = Pool::new(intermediates.iter().map(decode).collect::<Result<_, _>>()?);
-        leaf.key.check_supported().map_err(Invalid::Other)?;
+        leaf.key.check_supported().map_err(Invalid::other)?;
         let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
         chain::verify(&leaf, &intermediates, &self.trusted, host, usage, now)?;
         if !self.allowed.allows(&leaf.names) {
@@ -88,7 +88,7 @@ impl Trust {
     ) -> Result<(), Error> {
         let [leaf, intermediates @ ..] = chain else { return Ok(()) };
         match self.check(leaf, intermediates, None, usage, opened) {
-            Err(refusal) if refusal.reason != CertificateError::Expired => Err(Error::new(refusal.text)),
+            Err(refusal) if refusal.alert() != CertificateError::Expired => Err(refusal.error),
             Ok(_) | Err(_) => Ok(()),
         }
     }
@@ -104,30 +104,33 @@ pub(crate) fn authorities(ca_file: &str) -> Result<Vec<Certificate>, Error> {
 }
 
 /// Why a certificate was refused.
+#[derive(Debug)]
 pub(crate) struct Refusal {
-    /// Determines the alert that rustls sends.
-    pub(crate) reason: CertificateError,
-    /// The reason for the log.
-    pub(crate) text: String,
-    /// Present if the chain was valid.
+    pub(crate) error: Error,
+    /// Present if the chain was valid, and the allow list has refused it.
     pub(crate) names: Option<Box<Names>>,
 }
 
 impl Refusal {
     /// Returns a refusal with the alert "bad certificate".
     fn bad_certificate(text: String) -> Refusal {
-        Refusal { reason: CertificateError::BadEncoding, text, names: None }
+        Refusal { error: Error::new(text), names: None }
+    }
+
+    /// Returns the error from which rustls chooses its alert.
+    pub(crate) fn alert(&self) -> CertificateError {
+        match self.error.kind() {
+            ErrorKind::Unverified { defect: Defect::UnknownAuthority, .. } => CertificateError::UnknownIssuer,
+            ErrorKind::Unverified { defect: Defect::Expired, .. } => CertificateError::Expired,
+            _ => CertificateError::BadEncoding,
+        }
     }
 }
 
 impl From<Invalid> for Refusal {
-    fn from(invalid: Invalid) -> Refusal {
-        let (reason, text) = match invalid {
-            Invalid::UnknownAuthority(text) => (CertificateError::UnknownIssuer, text),
-            Invalid::Expired(text) => (CertificateError::Expired, text),
-            Invalid::Other(text) => (CertificateError::BadEncoding, text),
-        };
-        Refusal { reason, text: format!("tls: failed to verify certificate: {text}"), names: None }
+    fn from(Invalid(defect, reason): Invalid) -> Refusal {
+        let text = format!("tls: failed to verify certificate: {reason}");
+        Refusal { error: Error::of(ErrorKind::Unverified { defect, reason }, text), names: None }
     }
 }
 
@@ -145,7 +148,7 @@ mod tests {
         let leaf = &pem::certificates(path).unwrap()[0];
         let check = |time| {
             let checked = trust.check(leaf, &[], None, Usage::Client, time);
-            checked.map(|names| names.common_name).map_err(|refusal| refusal.text)
+            checked.map(|names| names.common_name).map_err(|refusal| refusal.error.to_string())
         };
         assert_eq!(check(UnixTime::now()), Ok("alice".into()));
         let next_century = UnixTime::since_unix_epoch(Duration::from_secs(200 * 365 * 24 * 60 * 60));

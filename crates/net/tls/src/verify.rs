@@ -12,8 +12,8 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, PeerIncompatible, SignatureScheme};
 use webpki::RawPublicKeyEntity;
 
-use crate::certificate::{Names, parse};
-use crate::trust::{Trust, Usage};
+use crate::certificate::parse;
+use crate::trust::{Refusal, Trust, Usage};
 
 /// Implements the methods that the verifiers of clients and servers share, with the algorithms in the given field.
 macro_rules! verify_signatures {
@@ -47,7 +47,7 @@ macro_rules! verify_signatures {
 pub(crate) struct Verifier {
     trust: Arc<Trust>,
     host: String,
-    refused: Mutex<Option<(String, Option<Box<Names>>)>>,
+    refused: Mutex<Option<Refusal>>,
 }
 
 impl Verifier {
@@ -56,8 +56,8 @@ impl Verifier {
         Verifier { trust, host, refused: Mutex::default() }
     }
 
-    /// Returns why the certificate was refused, and also its names if the reason was the allow list.
-    pub(crate) fn take_refusal(&self) -> Option<(String, Option<Box<Names>>)> {
+    /// Returns why the certificate was refused.
+    pub(crate) fn take_refusal(&self) -> Option<Refusal> {
         self.refused.lock().take()
     }
 
@@ -70,10 +70,7 @@ impl Verifier {
     ) -> Result<(), rustls::Error> {
         let host = (usage == Usage::Server).then_some(self.host.as_str());
         let checked = self.trust.check(leaf, intermediates, host, usage, now);
-        checked.map(drop).map_err(|refusal| {
-            *self.refused.lock() = Some((refusal.text, refusal.names));
-            refusal.reason.into()
-        })
+        checked.map(drop).map_err(|refusal| self.refused.lock().insert(refusal).alert().into())
     }
 }
 

@@ -9,17 +9,28 @@ use super::source::Parsed;
 use super::{AuditMode, ClusterState, Config, Metrics};
 use crate::log::{self, Format, Level};
 
-/// An error in the configuration, by how etcd reports it.
+/// An error in the configuration.
+#[derive(Debug)]
+pub(super) struct Problem {
+    pub stage: Stage,
+    pub text: String,
+    /// The next step, unless there are `causes`.
+    pub hint: Option<&'static str>,
+    /// The mistakes in the settings that lead to it.
+    pub causes: Vec<String>,
+}
+
+/// How etcd reports a problem.
 #[derive(Debug, PartialEq)]
-pub(super) enum Problem {
+pub(super) enum Stage {
     /// Log line `failed to verify flags`, exit status 1.
-    Flags(String),
+    Flags,
     /// Etcd detects the error later, when it starts. Fatal log line `discovery failed`, exit status 1.
-    Start(String),
+    Start,
     /// Etcd panics. Exit status 2.
-    Panic(String),
+    Panic,
     /// Etcd cannot parse the flag. Exit status 2.
-    Usage(String),
+    Usage,
 }
 
 /// The default of `--v2-deprecation` in etcd 3.5.
@@ -35,9 +46,9 @@ pub(super) fn validate(parsed: &mut Parsed, from_file: bool) -> Result<Config, V
     if has_log(&parsed.draft.config) {
         drop_dead_values(parsed);
     } else if !from_file && parsed.draft.removed.v2_deprecation.contains(V2_NOT_YET) {
-        problems.push(Problem::Usage(format!(
-            "invalid value {V2_NOT_YET:?} for flag -v2-deprecation: invalid value {V2_NOT_YET:?}"
-        )));
+        let text =
+            format!("invalid value {V2_NOT_YET:?} for flag -v2-deprecation: invalid value {V2_NOT_YET:?}");
+        problems.push(Problem { stage: Stage::Usage, ..flags(text) });
     }
     if parsed.draft.discovery_fallback == "proxy" {
         problems.push(flags(
@@ -48,8 +59,11 @@ pub(super) fn validate(parsed: &mut Parsed, from_file: bool) -> Result<Config, V
     check_logging(&mut parsed.draft, &mut problems);
     check_audit(&mut parsed.draft, &mut problems);
     let c = &mut parsed.draft.config;
-    let convert =
-        |found: check::Problem| if found.is_late { Problem::Start(found.text) } else { flags(found.text) };
+    let convert = |found: check::Problem| Problem {
+        stage: if found.is_late { Stage::Start } else { Stage::Flags },
+        hint: found.hint,
+        ..flags(found.text)
+    };
     let [first, bootstrap, others] = check::problems(c).map(|found| found.into_iter().map(convert));
     problems.extend(first);
     match parsed.draft.cluster_state.as_str() {
@@ -59,8 +73,12 @@ pub(super) fn validate(parsed: &mut Parsed, from_file: bool) -> Result<Config, V
     }
     problems.extend(bootstrap);
     if !from_file && c.advertise_client_urls.is_empty() {
-        problems
-            .push(flags("--advertise-client-urls is required when --listen-client-urls is set explicitly"));
+        problems.push(Problem {
+            hint: Some(
+                "the member must know how clients reach it; add --advertise-client-urls, such as http://10.0.0.1:2379",
+            ),
+            ..flags("--advertise-client-urls is required when --listen-client-urls is set explicitly")
+        });
     }
     problems.extend(others);
     warn(parsed);
@@ -74,7 +92,7 @@ pub(super) fn has_log(config: &Config) -> bool {
 }
 
 fn flags(text: impl Into<String>) -> Problem {
-    Problem::Flags(text.into())
+    Problem { stage: Stage::Flags, text: text.into(), hint: None, causes: Vec::new() }
 }
 
 fn derive_settings(parsed: &mut Parsed, from_file: bool) {
@@ -200,7 +218,11 @@ fn check_logging(draft: &mut Draft, problems: &mut Vec<Problem>) {
     }
     match Level::parse(&draft.log_level) {
         Some(level) => log.level = level,
-        None => problems.push(Problem::Panic(format!("unrecognized level: {}", quote(&draft.log_level)))),
+        None => problems.push(Problem {
+            stage: Stage::Panic,
+            hint: Some("set --log-level to debug, info, warn, error, panic or fatal"),
+            ..flags(format!("unrecognized level: {}", quote(&draft.log_level)))
+        }),
     }
     match draft.log_format.as_str() {
         "json" | "" => log.format = Format::Json,

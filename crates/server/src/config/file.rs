@@ -254,11 +254,14 @@ impl File {
         };
         let remaining: Vec<Vec<Problem>> = self.settings.iter().map(problems_without).collect();
         for problem in problems {
-            let causes = self.settings.iter().zip(&remaining).filter(|(_, left)| !left.contains(problem));
+            let is_gone = |left: &[Problem]| left.iter().all(|other| other.text != problem.text);
+            let causes = self.settings.iter().zip(&remaining).filter(|(_, left)| is_gone(left));
             let mut causes: Vec<&Setting> = causes.map(|(setting, _)| setting).collect();
             causes.sort_by_key(|setting| setting.line);
-            let (Problem::Flags(text) | Problem::Start(text) | Problem::Panic(text) | Problem::Usage(text)) =
-                problem;
+            if matches!(causes[..], [only] if expected(only.flag).is_some()) {
+                problem.hint = None;
+            }
+            let text = &mut problem.text;
             *text = match &causes[..] {
                 [] => format!("{}: {text}", self.path),
                 [only] => format!("{}, line {}: {}", self.path, only.line, invalid(only.flag, &text)),
@@ -279,7 +282,7 @@ impl File {
             _ if !config.discovery_srv.is_empty() || !config.discovery.endpoints.is_empty() => return None,
             Ok(members) if members.contains_key(config.name.as_str()) => return None,
             Ok(_) => format!("no member has the name {}", golang::quote(&config.name)),
-            Err(error) => error,
+            Err(error) => error.to_string(),
         };
         let message = "a key of the configuration file is invalid for a first start";
         Some(self.warning(message, *line, flag.key, invalid(flag, error)))

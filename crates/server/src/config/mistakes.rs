@@ -2,14 +2,14 @@
 
 use std::net::IpAddr;
 
-use golang::{Url, quote};
+use golang::Url;
 
 use super::Config;
 use super::assign::assign;
 use super::flags::{Draft, Field, Flag};
 use super::protections::Ignored;
 use super::source::redacted_flag_value;
-use crate::hints::Mistake;
+use crate::hints::{self, Mistake, Subject};
 
 const QUOTES: [char; 6] = ['"', '\'', '“', '”', '‘', '’'];
 
@@ -21,9 +21,16 @@ pub(super) struct Written {
     pub value: String,
 }
 
+/// A mistake in a value, and a value without it.
+pub(super) struct Correction {
+    pub mistake: Mistake,
+    pub flag: &'static Flag,
+    pub value: String,
+}
+
 impl Written {
     /// Finds what a file or a shell has left in the value.
-    pub fn leftovers(&self) -> Option<Mistake> {
+    pub fn leftovers(&self) -> Option<Correction> {
         let Written { source, flag, value } = self;
         let (mut clean, mut found) = (value.replace('\r', ""), Vec::new());
         if clean != *value {
@@ -63,39 +70,32 @@ impl Written {
         };
         found.extend(variable.map(|_| "a variable that nothing has expanded"));
         let text = format!("{source} has {}: {}; {step}", found.join(", and "), shown(value));
-        (!found.is_empty()).then(|| Mistake { text, signs: self.signs(&clean) })
+        (!found.is_empty()).then(|| Correction {
+            mistake: Mistake { text, subjects: self.subjects(&clean) },
+            flag,
+            value: match (variable, &flag.field) {
+                (None, _) => clean,
+                // The value of a variable is unknown, and an empty list of URLs would change nothing.
+                (Some(_), Field::Urls(_)) => "http://localhost:0".into(),
+                (Some(_), _) => flag.value(&mut Draft::default()),
+            },
+        })
     }
 
-    /// Returns the parts of errors that a value causes which should have been `clean`.
-    fn signs(&self, clean: &str) -> Vec<String> {
-        let mut signs = vec![self.as_in_errors()];
-        if self.flag.name == "initial-cluster" && clean.contains('$') {
-            signs.push("local name".into());
-        }
+    /// Returns the flag, and each part of its value that may be a path and is not the same in `clean`.
+    fn subjects(&self, clean: &str) -> Vec<Subject> {
         let clean_parts = Vec::from_iter(clean.split([',', '=']));
         let is_wrong = |part: &&str| part.contains('$') || !clean_parts.contains(part);
-        for part in self.value.split([',', '=', '#']).filter(is_wrong) {
-            let quoted = quote(part);
-            // A short part could be in any error.
-            if part.len() > 2 {
-                signs.extend([part.into(), quoted[1..quoted.len() - 1].into()]);
-            }
-            // A member is missing under the name as it was written, or as it was meant.
-            signs
-                .extend([quoted, quote(part.trim().trim_matches(QUOTES))].map(|name| format!("name {name}")));
-        }
-        signs
-    }
-
-    fn as_in_errors(&self) -> String {
-        format!(" {}:", self.source.strip_prefix('-').unwrap_or(&self.source))
+        let paths = self.value.split([',', '=']).filter(is_wrong).chain([self.value.as_str()]);
+        paths.map(|path| Subject::Path(path.into())).chain([Subject::Flag(self.flag.name)]).collect()
     }
 
     /// Says which form a value must have that could not be parsed.
-    pub fn wrong_form(&self) -> Option<Mistake> {
+    pub fn wrong_form(&self) -> Option<String> {
         let units = super::file::count_of_units(self.flag, &self.value);
         let form = match (&self.flag.field, units) {
             (_, Some(count)) => format!("a number without a unit; write {count}"),
+            (Field::Urls(_) | Field::Origins(_), _) => return Some(hints::URL.into()),
             (Field::Bool(_), _) => "true or false".into(),
             (Field::Duration(_), _) => "a duration with a unit up to hours, such as 500ms, 5s or 24h".into(),
             (Field::Choice(_, words), _) => format!("one of {}", words.join(", ")),
@@ -107,7 +107,7 @@ impl Written {
             }
             _ => return None,
         };
-        Some(Mistake { text: format!("{} must be {form}", self.source), signs: vec![self.as_in_errors()] })
+        Some(format!("{} must be {form}", self.source))
     }
 
     /// Describes this flag or variable for the case that the file at `path` overrides it.
@@ -129,25 +129,13 @@ impl Written {
         if flag.value(&mut own) == used || matches!(flag.name, "config-file" | "version") {
             return None;
         }
-        // Other errors can quote the value of the file too, but have causes of their own.
-        let signs: &[&str] = match flag.name {
-            "name" => &["local name"],
-            "initial-cluster" => &[
-                "local name",
-                "validating peerURLs",
-                "missing from --initial-advertise",
-                "cannot fetch cluster",
-            ],
-            "initial-advertise-peer-urls" => &["missing from --initial-advertise"],
-            "initial-cluster-state" => &["already been bootstrapped", "cannot fetch cluster"],
-            "advertise-client-urls" => &["--advertise-client-urls is required"],
-            _ => &[],
-        };
-        let signs = signs.iter().map(|sign| (*sign).into()).collect();
+        // An error about a file has causes of its own, whichever setting names it.
+        let is_bootstrap = flag.name == "name" || flag.name.starts_with("initial-");
+        let subjects = Vec::from_iter(is_bootstrap.then_some(Subject::Flag(flag.name)));
         let (source, path) = (&self.source, &of_file.config_file);
         let text =
             format!("{source} is ignored, because a configuration file is used; set {} in {path}", flag.key);
-        (!flag.key.is_empty()).then_some(Mistake { text, signs })
+        (!flag.key.is_empty()).then_some(Mistake { text, subjects })
     }
 }
 
@@ -193,7 +181,7 @@ pub(super) fn contradictions(config: &Config) -> Vec<Mistake> {
     if config.initial_members().is_ok_and(|members| members.len() == 1) {
         let text = "this member is to join a cluster, but --initial-cluster lists no other; list all members there, or set \
                     --initial-cluster-state=new for a new cluster";
-        found.push(Mistake { text: text.into(), signs: vec!["cannot fetch cluster info".into()] });
+        found.push(Mistake { text: text.into(), subjects: vec![Subject::OtherMembers] });
     }
     found
 }
@@ -220,10 +208,7 @@ pub fn port_conflicts(config: &Config) -> Vec<Mistake> {
                 false => "give each its own port",
             };
             let text = format!("{other} in {other_flag} and {url} in {flag} need the same port; {step}");
-            found.push(Mistake {
-                text,
-                signs: vec![format!(":{}: bind: address already in use", url.port())],
-            });
+            found.push(Mistake { text, subjects: Vec::from_iter(url.port().parse().map(Subject::Port)) });
         }
     }
     found

@@ -32,7 +32,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use golang::quote;
+use golang::{OpError, quote};
 
 use help::version;
 use supervisor::config::{
@@ -41,14 +41,14 @@ use supervisor::config::{
 };
 pub use supervisor::config::{Config, Discovery};
 
-use crate::hints;
+use crate::hints::{self, Mistake};
 use crate::log::{self, Line};
-use check::Problem;
+use check::{Problem, Stage};
 use file::File;
 use flags::{Draft, Flag, Status};
 use flags_list::FLAGS;
-use mistakes::Written;
 pub(crate) use mistakes::port_conflicts;
+use mistakes::{Correction, Written};
 use source::{Args, Parsed};
 
 /// Output and status of a process that ends before a member starts.
@@ -62,12 +62,15 @@ pub struct Exit {
     pub stderr: String,
     /// Log lines.
     pub lines: Vec<Line>,
+    /// Causes and next steps. They precede the last log line, or else follow `stderr`.
+    pub hints: Vec<String>,
 }
 
 impl Exit {
     /// Reports an invalid configuration: log line `failed to verify flags`, status 1.
-    pub fn invalid_config(error: impl Into<String>) -> Exit {
-        Exit { status: 1, lines: vec![failed_to_verify(error.into())], ..Exit::default() }
+    pub fn invalid_config(error: &(dyn std::error::Error + 'static), mistakes: &[Mistake]) -> Exit {
+        let lines = vec![failed_to_verify(error.to_string())];
+        Exit { status: 1, lines, hints: hints::find(error, mistakes), ..Exit::default() }
     }
 
     /// Prints everything, without passwords, and returns the exit status.
@@ -76,22 +79,24 @@ impl Exit {
         cli::print!("{}", self.stdout);
         if let Some((last, others)) = self.lines.split_last() {
             others.iter().for_each(log::write);
-            hints::write_with_hint(last);
+            hints::write(&self.hints, last);
+        } else {
+            cli::eprint!("{}", log::without_passwords(&hints::lines(&self.hints)));
         }
         ExitCode::from(cli::output::exit_status(self.status))
     }
 }
 
-/// Reads the configuration from the arguments (without the program name) and the environment variables.
+/// Reads the configuration from the arguments (without the program name) and the environment variables. Also
+/// returns the mistakes with which a member may start, for the case that it does not.
 ///
 /// # Errors
 /// The process must end: `--help` or `--version` was given, a flag or value is invalid, or the file cannot be read.
 pub fn load(
     args: impl Iterator<Item = OsString>,
     env: impl Iterator<Item = (OsString, OsString)>,
-) -> Result<Config, Exit> {
+) -> Result<(Config, Vec<Mistake>), Exit> {
     log::take_over();
-    hints::forget();
     let args: Vec<String> = args.map(source::text).collect();
     let env: Vec<(String, String)> = env.map(|(n, v)| (source::text(n), source::text(v))).collect();
     let mut parsed = Parsed::default();
@@ -101,17 +106,16 @@ pub fn load(
             return Err(Exit { stdout: help::flags(), stderr: help::USAGE.into(), ..Exit::default() });
         }
         Args::Invalid(text) => {
-            let stderr = format!("{text}\n{}{}", help::USAGE, hints::lines(&text));
-            return Err(Exit { status: 2, stderr, ..Exit::default() });
+            let stderr = format!("{text}\n{}", help::USAGE);
+            return Err(Exit { status: 2, stderr, hints: parsed.hints, ..Exit::default() });
         }
     }
     let running =
         log::line!(Info, logger: "", "Running: ", "args" = redacted_arguments("etcd".into(), &args));
     if let Some(stray) = &parsed.first_positional {
-        let cause = mistakes::stray_argument(stray, parsed.arguments.last());
-        hints::note(cause.map(|text| hints::Mistake { text, signs: vec!["is not a valid flag".into()] }));
+        let hints = Vec::from_iter(mistakes::stray_argument(stray, parsed.arguments.last()));
         let lines = vec![running, failed_to_verify(format!("{} is not a valid flag", quote(stray)))];
-        return Err(Exit { status: 1, lines, ..Exit::default() });
+        return Err(Exit { status: 1, lines, hints, ..Exit::default() });
     }
     if parsed.draft.version {
         return Err(Exit { stdout: version(), ..Exit::default() });
@@ -128,16 +132,19 @@ pub fn load(
     let is_given = parsed.given.iter().any(|name| name.ends_with("snapshot-catchup-entries"));
     parsed.draft.config.has_snapshot_catchup_entries =
         is_given && parsed.draft.config.snapshot_catchup_entries > 0;
-    let validated = match parsed.errors.is_empty() {
-        true => check::validate(&mut parsed, file.is_some()).map_err(|mut problems| {
-            file.iter().for_each(|file| file.locate(&mut problems));
-            problems
-        }),
-        false => Err(parsed.errors.drain(..).map(Problem::Flags).collect()),
-    };
-    let mut config =
-        validated.map_err(|problems| report_problems(std::mem::take(&mut parsed.log_lines), problems))?;
-    hints::note(mistakes::contradictions(&config));
+    if !parsed.errors.is_empty() {
+        parsed.log_lines.extend(parsed.errors.into_iter().map(failed_to_verify));
+        return Err(Exit { status: 1, lines: parsed.log_lines, hints: parsed.hints, ..Exit::default() });
+    }
+    let written = parsed.draft.clone();
+    let mut config = check::validate(&mut parsed, file.is_some()).map_err(|mut problems| {
+        for problem in &mut problems {
+            problem.causes = parsed.causes(problem, &written, file.is_some());
+        }
+        file.iter().for_each(|file| file.locate(&mut problems));
+        report_problems(std::mem::take(&mut parsed.log_lines), problems)
+    })?;
+    parsed.mistakes.extend(mistakes::contradictions(&config));
     parsed.log_lines.extend(file.and_then(|file| file.check_initial_cluster(&config)));
     if config.data_dir.is_empty() {
         config.data_dir = data_dir(&config);
@@ -147,7 +154,7 @@ pub fn load(
     parsed.draft.config = config;
     parsed.draft.config.redacted_flags = redacted_values(&mut parsed.draft);
     parsed.draft.config.log_lines = parsed.log_lines;
-    Ok(parsed.draft.config)
+    Ok((parsed.draft.config, parsed.mistakes))
 }
 
 /// Returns the data directory, or its default.
@@ -175,6 +182,18 @@ fn redacted_arguments(program: String, args: &[String]) -> Vec<String> {
 }
 
 impl Parsed {
+    /// Returns the mistakes in `written` without which `problem` does not occur.
+    fn causes(&self, problem: &Problem, written: &Draft, from_file: bool) -> Vec<String> {
+        let is_cause = |correction: &&Correction| {
+            let mut corrected =
+                Parsed { draft: written.clone(), given: self.given.clone(), ..Parsed::default() };
+            let _ = assign::assign(&mut corrected.draft, correction.flag, &correction.value);
+            let left = check::validate(&mut corrected, from_file).err().unwrap_or_default();
+            left.iter().all(|other| other.text != problem.text)
+        };
+        self.corrections.iter().filter(is_cause).map(|correction| correction.mistake.text.clone()).collect()
+    }
+
     /// Reads the file if one is configured, otherwise the environment variables.
     fn source(&mut self, env: &[(String, String)]) -> Result<Option<File>, Exit> {
         let mut path = self.draft.config_file.clone();
@@ -182,7 +201,8 @@ impl Parsed {
             path =
                 env.iter().find(|(n, _)| n == "ETCD_CONFIG_FILE").map(|(_, v)| v.clone()).unwrap_or_default();
             let written = |flag| Written { source: "ETCD_CONFIG_FILE".into(), flag, value: path.clone() };
-            hints::note(flags_list::find("config-file").and_then(|flag| written(flag).leftovers()));
+            let found = flags_list::find("config-file").and_then(|flag| written(flag).leftovers());
+            self.mistakes.extend(found.map(|correction| correction.mistake));
         }
         if path.is_empty() {
             return match self.environment(env) {
@@ -196,7 +216,7 @@ impl Parsed {
         }
         let bytes = std::fs::read(&path).map_err(|e| {
             let verb = if e.kind() == std::io::ErrorKind::IsADirectory { "read" } else { "open" };
-            Exit::invalid_config(format!("{verb} {path}: {}", golang::io_error(&e)))
+            Exit::invalid_config(&OpError::file(verb, &path)(e), &self.mistakes)
         })?;
         let file = File::parse(&path, bytes);
         let Parsed { arguments, given, draft, .. } = std::mem::replace(self, file.apply());
@@ -213,7 +233,13 @@ impl Parsed {
         let ignored = Vec::from_iter(given.into_iter().filter(|name| !is_used(name)));
         self.log_lines.extend(kept);
 
-        file.texts().filter_map(|written| written.leftovers()).for_each(|mistake| self.warn_of(mistake));
+        for written in file.texts() {
+            let Some(correction) = written.leftovers() else { continue };
+            if assign::assign(&mut Draft::default(), written.flag, &written.value).is_err() {
+                self.hints.push(correction.mistake.text.clone());
+            }
+            self.warn_of(correction);
+        }
         self.log_lines.push(log::line!(Info, logger: "",
             "loaded server configuration, other configuration command line flags and environment variables will be ignored if provided",
             "path" = path));
@@ -221,14 +247,15 @@ impl Parsed {
             self.log_lines.push(log::line!(Warn, logger: "",
                 "ignored flags of the command line because a configuration file is used", "flags" = ignored));
         }
-        hints::note(arguments.iter().filter_map(|written| written.overridden(&mut self.draft)));
+        self.mistakes.extend(arguments.iter().filter_map(|written| written.overridden(&mut self.draft)));
         for written in variables {
             if written.flag.name == "emulated-version" && self.draft.emulated_version.is_none() {
                 self.log_lines.push(log::line!(Warn, logger: "",
                     "ignored ETCD_EMULATED_VERSION because a configuration file is used; set emulated-version there, or the \
                      way back to an older etcd needs a downgrade"));
             } else if let Some(mistake) = written.overridden(&mut self.draft) {
-                self.warn_of(mistake);
+                self.log_lines.push(log::line!(Warn, logger: "", mistake.text.clone()));
+                self.mistakes.push(mistake);
             }
         }
         Ok(Some(file))
@@ -239,23 +266,26 @@ fn failed_to_verify(error: String) -> Line {
     log::line!(Warn, logger: "", "failed to verify flags", "error" = error)
 }
 
-/// Reports each problem with one log line. A [`Problem::Panic`] determines the exit status.
+/// Reports each problem with one log line. A panic determines the exit status.
 fn report_problems(mut lines: Vec<Line>, problems: Vec<Problem>) -> Exit {
     let mut exit = Exit { status: 1, ..Exit::default() };
-    let at_start_only = problems.iter().all(|p| matches!(p, Problem::Start(_)));
-    for problem in problems {
-        match problem {
-            Problem::Usage(error) => {
-                return Exit { status: 2, stderr: format!("{error}\nRemove the flag.\n"), ..Exit::default() };
+    let at_start_only = problems.iter().all(|problem| problem.stage == Stage::Start);
+    for Problem { stage, text, hint, causes } in problems {
+        // The hints are for the problem that is printed last.
+        if exit.status == 1 {
+            exit.hints = if causes.is_empty() { Vec::from_iter(hint.map(String::from)) } else { causes };
+        }
+        match stage {
+            Stage::Usage => {
+                return Exit { status: 2, stderr: format!("{text}\nRemove the flag.\n"), ..Exit::default() };
             }
-            Problem::Flags(error) => lines.push(failed_to_verify(error)),
             // Etcd reaches these errors only if no other check of the flags has failed.
-            Problem::Start(error) if at_start_only => {
-                lines.push(log::line!(Fatal, logger: "", "discovery failed", "error" = error));
+            Stage::Start if at_start_only => {
+                lines.push(log::line!(Fatal, logger: "", "discovery failed", "error" = text));
             }
-            Problem::Start(error) => lines.push(failed_to_verify(error)),
-            Problem::Panic(text) => {
-                exit.stderr = format!("panic: {text}\n{}", hints::lines(&text));
+            Stage::Flags | Stage::Start => lines.push(failed_to_verify(text)),
+            Stage::Panic => {
+                exit.stderr = format!("panic: {text}\n");
                 exit.status = 2;
             }
         }

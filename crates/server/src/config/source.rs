@@ -6,10 +6,10 @@ use golang::quote;
 
 use super::assign::assign;
 use super::flags::{Draft, Flag, Status};
-use super::mistakes::Written;
+use super::mistakes::{Correction, Written};
 use super::protections::Ignored;
 use super::{features, flags_list};
-use crate::hints;
+use crate::hints::Mistake;
 use crate::log::{self, Line, REMOVED, without_passwords};
 
 /// The variables of the root password, which the scripts in Bitnami's image read too.
@@ -43,6 +43,12 @@ pub(super) struct Parsed {
     pub log_lines: Vec<Line>,
     /// Errors of values that could not be parsed.
     pub errors: Vec<String>,
+    /// Causes and next steps for the values that could not be parsed.
+    pub hints: Vec<String>,
+    /// What may cause a later error.
+    pub mistakes: Vec<Mistake>,
+    /// The mistakes in single values.
+    pub corrections: Vec<Correction>,
     /// The settings that a file misplaces or overrides.
     pub ignored: Vec<Ignored>,
     /// The first argument that is not a flag.
@@ -81,7 +87,7 @@ impl Parsed {
             };
             let Some(flag) = flags_list::find(name) else {
                 let text = "that argument has both a flag and a value; join them with an equals sign".into();
-                hints::note(name.contains(' ').then(|| hints::Mistake { text, signs: vec![name.into()] }));
+                self.hints.extend(name.contains(' ').then_some(text));
                 return match name {
                     "help" | "h" => Args::Help,
                     _ => Args::Invalid(format!("flag provided but not defined: -{name}")),
@@ -111,17 +117,20 @@ impl Parsed {
 
     fn assign(&mut self, written: &Written) -> Result<(), String> {
         let assigned = assign(&mut self.draft, written.flag, &written.value);
-        match written.leftovers() {
-            Some(mistake) => self.warn_of(mistake),
-            None => hints::note(written.wrong_form().filter(|_| assigned.is_err())),
+        let correction = written.leftovers();
+        if assigned.is_err() {
+            let cause = correction.as_ref().map(|correction| correction.mistake.text.clone());
+            self.hints.extend(cause.or_else(|| written.wrong_form()));
         }
+        correction.into_iter().for_each(|correction| self.warn_of(correction));
         assigned
     }
 
-    /// Warns of a mistake with which a member may start.
-    pub fn warn_of(&mut self, mistake: hints::Mistake) {
-        self.log_lines.push(log::line!(Warn, logger: "", mistake.text.clone()));
-        hints::note([mistake]);
+    /// Warns of a value with which a member may start.
+    pub fn warn_of(&mut self, correction: Correction) {
+        self.log_lines.push(log::line!(Warn, logger: "", correction.mistake.text.clone()));
+        self.mistakes.push(correction.mistake.clone());
+        self.corrections.push(correction);
     }
 
     /// Sets flags from environment variables. Returns a fatal log line if a flag is also set by an argument.

@@ -16,6 +16,7 @@ pub(super) fn load_with(args: &[&str], env: &[(&str, &str)]) -> Result<Config, E
         args.iter().map(OsString::from),
         env.iter().map(|(n, v)| (OsString::from(n), OsString::from(v))),
     )
+    .map(|(config, _)| config)
 }
 
 fn load_valid(args: &[&str]) -> Config {
@@ -127,7 +128,7 @@ fn flags_may_have_one_or_two_dashes_and_an_equals_sign() {
 fn name_with_a_comma_is_refused_with_its_cause() {
     let mut config = load_valid(&[]);
     config.initial_cluster = "a,b=http://a:1".into();
-    assert!(config.initial_members().unwrap_err().ends_with("a name that contains no comma"));
+    assert!(config.initial_members().unwrap_err().to_string().ends_with("a name that contains no comma"));
 }
 
 #[test]
@@ -707,4 +708,9 @@ fn emulated_version_that_a_file_overrides_gets_a_warning() {
                 .unwrap();
         assert_eq!(warnings(&config).concat().contains("ETCD_EMULATED_VERSION"), warns);
     }
+}
+
+#[test]
+fn debug_output_has_no_password() {
+    assert!(!format!("{:?}", load_valid(&["--root-password=s3cret"])).contains("s3cret"));
 }

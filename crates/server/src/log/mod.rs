@@ -66,7 +66,7 @@ pub(crate) fn take_over() {
 ///
 /// # Errors
 /// An output cannot be opened. The text is etcd's.
-pub fn start(options: &Options) -> Result<(), String> {
+pub fn start(options: &Options) -> Result<(), supervisor::StartError> {
     take_over();
     let start =
         |sink| Queue::start(sink, options.format).map_err(|error| format!("cannot start a thread: {error}"));

@@ -9,7 +9,9 @@ use std::time::SystemTime;
 use cli::stdio::Blocking;
 
 use super::{Level, Options};
+use golang::OpError;
 use logging::output::rotate::{Access, RotatingFile};
+use supervisor::StartError;
 
 /// An open output.
 pub(super) struct Sink {
@@ -29,7 +31,7 @@ enum Output {
 const JOURNAL: &str = "/run/systemd/journal/socket";
 
 /// Opens all outputs. If `/dev/null` is among them, returns none, as in etcd.
-pub(super) fn open(options: &Options) -> Result<Vec<Sink>, String> {
+pub(super) fn open(options: &Options) -> Result<Vec<Sink>, StartError> {
     if options.outputs.iter().any(|o| o == "/dev/null") {
         return Ok(Vec::new());
     }
@@ -39,7 +41,7 @@ pub(super) fn open(options: &Options) -> Result<Vec<Sink>, String> {
     names.iter().map(|name| open_one(name, options)).collect()
 }
 
-fn open_one(name: &str, options: &Options) -> Result<Sink, String> {
+fn open_one(name: &str, options: &Options) -> Result<Sink, StartError> {
     Ok(Sink::new(match name {
         "default" | "stderr" => Output::Stderr,
         "stdout" => Output::Stdout,
@@ -55,10 +57,10 @@ fn open_one(name: &str, options: &Options) -> Result<Sink, String> {
                     RotatingFile::open(Path::new(path), "log", &settings, Access::Inherited, report)?;
                 file.start_cleaner().map(|()| file)
             };
-            Output::Rotating(open().map_err(|e| sink_error(path, &e))?)
+            Output::Rotating(open().map_err(|e| sink_error(path, e))?)
         }
         path => Output::File(
-            OpenOptions::new().append(true).create(true).open(path).map_err(|e| sink_error(path, &e))?,
+            OpenOptions::new().append(true).create(true).open(path).map_err(|e| sink_error(path, e))?,
         ),
     }))
 }
@@ -69,9 +71,8 @@ fn journal() -> io::Result<UnixDatagram> {
     Ok(socket)
 }
 
-fn sink_error(path: &str, error: &std::io::Error) -> String {
-    let reason = golang::io_error(error);
-    format!("open sink {}: open {path}: {reason}", golang::quote(path))
+fn sink_error(path: &str, error: io::Error) -> OpError {
+    OpError::file(&format!("open sink {}: open", golang::quote(path)), path)(error)
 }
 
 impl Sink {
@@ -160,7 +161,7 @@ mod tests {
     #[test]
     fn error_names_the_output_that_cannot_be_opened() {
         let outputs = vec!["/nowhere/at/all".into()];
-        let error = open(&Options { outputs, ..Options::default() }).err().unwrap();
+        let error = open(&Options { outputs, ..Options::default() }).err().unwrap().to_string();
         assert_eq!(error, "open sink \"/nowhere/at/all\": open /nowhere/at/all: no such file or directory");
     }
 

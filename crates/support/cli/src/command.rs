@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::flag::{Flag, Flags, HELP, Kind};
+use crate::flag::{Flag, Flags, HELP, Invalid, Kind};
 use crate::{completion, help};
 
 /// A command or a group of commands. `R` is the type of the functions that execute the commands.
@@ -77,8 +77,8 @@ pub fn flags_of<R>(path: &[&'static Command<R>]) -> Vec<&'static Flag> {
 /// An invalid command line.
 #[derive(Debug, PartialEq, Eq)]
 pub struct UsageError {
-    /// Error text.
-    pub text: String,
+    /// The error.
+    pub invalid: Invalid,
     /// What is printed after the error: the usage of the command, or how to get it.
     pub hint: String,
 }
@@ -141,7 +141,7 @@ fn child<R>(parent: &'static Command<R>, word: &str) -> Option<&'static Command<
 
 fn unknown_command_error<R>(path: &[&'static Command<R>], word: &str) -> UsageError {
     let tool = full_name(path);
-    let mut text = format!("unknown command {} for \"{tool}\"", golang::quote(word));
+    let mut text = String::new();
     let lower = word.to_lowercase();
     let suggestions: Vec<_> = path[path.len() - 1]
         .subcommands
@@ -156,7 +156,8 @@ fn unknown_command_error<R>(path: &[&'static Command<R>], word: &str) -> UsageEr
         text += "\n\nDid you mean this?\n";
         suggestions.iter().for_each(|name| text += &format!("\t{name}\n"));
     }
-    UsageError { text, hint: format!("Run '{tool} --help' for usage.") }
+    let hint = format!("Run '{tool} --help' for usage.");
+    UsageError { invalid: Invalid::UnknownCommand { word: word.into(), tool, suggestions: text }, hint }
 }
 
 /// Accepts one argument, like cobra's `ExactArgs(1)`.
@@ -191,14 +192,16 @@ pub fn parse<R: Copy>(root: &'static Command<R>, args: &[Bytes]) -> Result<Parse
         return Ok(Parsed::Words(completion::word_list(root, words, at == 0)));
     }
     let (path, rest) = find(root, args)?;
-    let usage_error = |text| UsageError { text, hint: help::usage(&path) };
+    let usage_error = |invalid| UsageError { invalid, hint: help::usage(&path) };
     let mut flags = Flags::new(flags_of(&path));
     let rest = flags.parse(&rest).map_err(usage_error)?;
     let command = path[path.len() - 1];
     match (command.run, rest.first()) {
         _ if flags.is_on("help") => Ok(Parsed::Help(path)),
         (Some(run), _) => {
-            (command.check)(&rest).and_then(|()| flags.check_required()).map_err(usage_error)?;
+            (command.check)(&rest)
+                .and_then(|()| flags.check_required())
+                .map_err(|text| usage_error(text.into()))?;
             Ok(Parsed::Run(run, flags, rest))
         }
         // Go prints the help and succeeds, so a script would believe that its command has run.
@@ -252,7 +255,7 @@ mod tests {
             Ok((path, rest)) => {
                 format!("{} | {}", full_name(&path), String::from_utf8_lossy(&rest.join(&b" "[..])))
             }
-            Err(error) => format!("{}\n{}", error.text, error.hint),
+            Err(error) => format!("{}\n{}", error.invalid.to_string(), error.hint),
         }
     }
 
@@ -287,7 +290,7 @@ mod tests {
     fn unknown_subcommand_fails() {
         let error = parse(&ROOT, &words("endpoint statsu")).err().unwrap();
         assert_eq!(
-            error.text,
+            error.invalid.to_string(),
             "unknown command \"statsu\" for \"tool endpoint\"\n\nDid you mean this?\n\tstatus\n"
         );
         assert_eq!(error.hint, "Run 'tool endpoint --help' for usage.");
@@ -312,7 +315,7 @@ mod tests {
 
     #[test]
     fn rules_of_a_command_are_checked_before_it_runs() {
-        let text = |line| parse(&ROOT, &words(line)).err().map(|error| error.text);
+        let text = |line| parse(&ROOT, &words(line)).err().map(|error| error.invalid.to_string());
         assert_eq!(text("defrag"), Some("required flag(s) \"data-dir\" not set".to_owned()));
         assert_eq!(text("defrag a"), Some("no arguments".to_owned()));
         assert_eq!(text("defrag --data-dir x"), None);

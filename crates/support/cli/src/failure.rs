@@ -20,18 +20,28 @@ pub mod code {
 }
 
 /// The reason why a command fails.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub struct Failure {
     /// Exit code.
     pub code: i32,
     /// Printed after `Error: ` to stderr, unless the command has printed everything already.
     pub text: Option<String>,
+    /// The next step, if the text is etcd's and lacks one.
+    pub hint: Option<&'static str>,
+    /// The error that the text describes. A tool may choose a hint by its variant.
+    pub source: Option<Box<dyn Error + Send + Sync>>,
+}
+
+impl PartialEq for Failure {
+    fn eq(&self, other: &Failure) -> bool {
+        self.code == other.code && self.text == other.text
+    }
 }
 
 impl Failure {
     /// Creates a failure with an exit code and a text.
     pub fn new(code: i32, text: impl fmt::Display) -> Failure {
-        Failure { code, text: Some(text.to_string()) }
+        Failure { text: Some(text.to_string()), ..Failure::silent(code) }
     }
 
     /// Creates a failure caused by invalid arguments.
@@ -41,7 +51,19 @@ impl Failure {
 
     /// Creates a failure whose text was already printed.
     pub fn silent(code: i32) -> Failure {
-        Failure { code, text: None }
+        Failure { code, text: None, hint: None, source: None }
+    }
+
+    /// Returns the same failure with a next step.
+    #[must_use]
+    pub fn with_hint(self, hint: &'static str) -> Failure {
+        Failure { hint: Some(hint), ..self }
+    }
+
+    /// Returns the first error of type `E` among the causes.
+    pub fn cause<E: Error + 'static>(&self) -> Option<&E> {
+        let first: &(dyn Error + 'static) = self.source.as_deref()?;
+        std::iter::successors(Some(first), |&error| error.source()).find_map(|error| error.downcast_ref())
     }
 
     /// Returns the same failure with another exit code.
@@ -59,8 +81,9 @@ impl Failure {
     }
 }
 
-impl<E: Error> From<E> for Failure {
+impl<E: Error + Send + Sync + 'static> From<E> for Failure {
     fn from(error: E) -> Failure {
-        Failure::new(code::GENERAL, error)
+        let failure = Failure::new(code::GENERAL, &error);
+        Failure { source: Some(Box::new(error)), ..failure }
     }
 }

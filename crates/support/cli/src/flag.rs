@@ -161,7 +161,7 @@ impl Flags {
     ///
     /// # Errors
     /// The message of `pflag` for an unknown flag or an invalid value.
-    pub fn parse(&mut self, args: &[Bytes]) -> Result<Vec<Bytes>, String> {
+    pub fn parse(&mut self, args: &[Bytes]) -> Result<Vec<Bytes>, Invalid> {
         let mut rest = Vec::new();
         let mut args = args.iter();
         while let Some(raw) = args.next() {
@@ -192,15 +192,15 @@ impl Flags {
         Err(format!("required flag(s) {} not set", missing.join(", ")))
     }
 
-    fn parse_long(&mut self, arg: &str, long: &str, args: &mut Iter<'_, Bytes>) -> Result<(), String> {
+    fn parse_long(&mut self, arg: &str, long: &str, args: &mut Iter<'_, Bytes>) -> Result<(), Invalid> {
         if long.starts_with(['-', '=']) {
-            return Err(format!("bad flag syntax: {arg}"));
+            return Err(format!("bad flag syntax: {arg}").into());
         }
         let (name, given) = match long.split_once('=') {
             Some((name, text)) => (name, Some(text)),
             None => (long, None),
         };
-        let flag = self.by_name(name).ok_or_else(|| format!("unknown flag: --{name}"))?;
+        let flag = self.by_name(name).ok_or_else(|| Invalid::UnknownFlag(name.into()))?;
         let text = match given {
             Some(text) => text,
             None if flag.kind == Kind::Bool => "true",
@@ -209,12 +209,12 @@ impl Flags {
         self.set_checked(flag, text)
     }
 
-    fn parse_short(&mut self, letters: &str, args: &mut Iter<'_, Bytes>) -> Result<(), String> {
+    fn parse_short(&mut self, letters: &str, args: &mut Iter<'_, Bytes>) -> Result<(), Invalid> {
         let mut rest = letters;
         while let Some(letter) = rest.chars().next() {
             let flag = self
                 .by_short(letter)
-                .ok_or_else(|| format!("unknown shorthand flag: '{letter}' in -{rest}"))?;
+                .ok_or_else(|| Invalid::UnknownShorthand { letter, rest: rest.into() })?;
             let after = &rest[letter.len_utf8()..];
             if let Some(text) = after.strip_prefix('=') {
                 return self.set_checked(flag, text);
@@ -236,14 +236,43 @@ impl Flags {
         Ok(())
     }
 
-    fn set_checked(&mut self, flag: &'static Flag, text: &str) -> Result<(), String> {
+    fn set_checked(&mut self, flag: &'static Flag, text: &str) -> Result<(), Invalid> {
         self.set(flag, text).map_err(|reason| {
             let name = match flag.short {
                 Some(letter) => format!("-{letter}, --{}", flag.name),
                 None => format!("--{}", flag.name),
             };
-            format!("invalid argument {} for {} flag: {reason}", golang::quote(text), golang::quote(name))
+            let lacks_unit = flag.kind == Kind::Duration && text.parse::<f64>().is_ok();
+            let text = format!(
+                "invalid argument {} for {} flag: {reason}",
+                golang::quote(text),
+                golang::quote(name)
+            );
+            if lacks_unit { Invalid::NoUnit(text) } else { Invalid::Other(text) }
         })
+    }
+}
+
+/// What is wrong with a command line, in the words of cobra.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the formats show the meaning")]
+pub enum Invalid {
+    #[error("unknown command {} for \"{tool}\"{suggestions}", golang::quote(word))]
+    UnknownCommand { word: String, tool: String, suggestions: String },
+    #[error("unknown flag: --{0}")]
+    UnknownFlag(String),
+    #[error("unknown shorthand flag: '{letter}' in -{rest}")]
+    UnknownShorthand { letter: char, rest: String },
+    /// A duration is a bare number.
+    #[error("{0}")]
+    NoUnit(String),
+    #[error("{0}")]
+    Other(String),
+}
+
+impl From<String> for Invalid {
+    fn from(text: String) -> Invalid {
+        Invalid::Other(text)
     }
 }
 
@@ -264,7 +293,7 @@ mod tests {
     fn parse(line: &str) -> (Result<Vec<Bytes>, String>, Flags) {
         let mut flags = Flags::new(vec![&LIMIT, &PREFIX, &WRITE_OUT, &ENDPOINTS, &HELP]);
         let args: Vec<Bytes> = line.split_whitespace().map(|word| word.to_owned().into()).collect();
-        (flags.parse(&args), flags)
+        (flags.parse(&args).map_err(|invalid| invalid.to_string()), flags)
     }
 
     #[test]
@@ -292,7 +321,7 @@ mod tests {
         };
         assert_eq!(parse(&[b"\xff", b"--", b"-\xff"]).unwrap(), [&b"\xff"[..], b"-\xff"]);
         for wrong in [&[&b"--write-out=\xff"[..]][..], &[b"--write-out", b"\xff"], &[b"-w", b"\xff"]] {
-            assert_eq!(parse(wrong).unwrap_err(), "a flag or its value is not valid UTF-8");
+            assert_eq!(parse(wrong).unwrap_err().to_string(), "a flag or its value is not valid UTF-8");
         }
     }
 

@@ -24,8 +24,9 @@ impl Format {
     /// # Errors
     /// There is no such format.
     pub fn from_flags(flags: &Flags) -> Result<Format, Failure> {
-        Format::parse(flags.text("write-out"))
-            .ok_or_else(|| Failure::new(code::BAD_FEATURE, "unsupported output format"))
+        Format::parse(flags.text("write-out")).ok_or_else(|| {
+            Failure::new(code::BAD_FEATURE, "unsupported output format").with_hint(FORMAT_HINT)
+        })
     }
 
     /// Returns the format with this name.
@@ -48,3 +49,6 @@ impl Format {
         }
     }
 }
+
+/// The next step after a format was refused.
+pub const FORMAT_HINT: &str = "every command supports -w simple, and most support -w json";

@@ -22,7 +22,7 @@ pub mod stdio;
 pub use command::{Command, Parsed, parse};
 pub use failure::Failure;
 pub use flag::{Flag, Flags, Kind};
-pub use format::Format;
+pub use format::{FORMAT_HINT, Format};
 pub use printable::printable;
 
 /// Prepares the process of a tool. Must be called before any thread starts.

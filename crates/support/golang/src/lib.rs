@@ -3,6 +3,7 @@
 
 mod local_time;
 mod number;
+mod op_error;
 mod release;
 mod text;
 mod url;
@@ -10,6 +11,7 @@ pub mod yaml;
 
 pub use local_time::{local_rfc3339, local_timestamp};
 pub use number::{NumberError, parse_bool, parse_duration, parse_int, parse_long_duration, parse_uint};
+pub use op_error::OpError;
 pub use release::{Release, TxnChecks};
 pub use text::{
     duration, escape_json, float, hex, io_error, is_print, parse_timestamp, quote, quoted_len, size,

@@ -1,46 +1,41 @@
 //! Adds next steps to errors that must keep the texts of etcd's tools.
 
-use std::io::IsTerminal as _;
+use std::io::{self, IsTerminal as _};
+use std::sync::Arc;
 
 use cli::Failure;
 
-/// Parts of error texts, each with its next step.
-pub type Hints = [(&'static str, &'static str)];
-
-/// For the commands of this crate.
-pub const FAILURES: &Hints = &[
-    (
-        "not empty or could not be read",
-        "a restore overwrites nothing; name a new directory, or stop the member and move this one away",
-    ),
-    (
-        "snapshot missing hash",
-        "if the file is compressed, unpack it; for the database of a data directory, add --skip-hash-check; otherwise the \
-         snapshot is incomplete or was changed, so copy it again",
-    ),
-    (
-        "couldn't find local name",
-        "list this member in --initial-cluster, as NAME=PEER-URL, and give that URL in --initial-advertise-peer-urls",
-    ),
-    (
-        "is locked by another process",
-        "stop the member, or wait for the other tool that uses the file; a running member is served by etcdctl",
-    ),
-    (
-        "no valid bolt meta page",
-        "give a file from 'etcdctl snapshot save'; if it is compressed, unpack it first",
-    ),
-    (
-        "read the meta pages: Is a directory",
-        "give a file; the database of a data directory is member/snap/db",
-    ),
-];
-
-/// Returns the line with the next step for `error`, unless that has advice of its own, after a semicolon.
+/// Returns the hint of a failure, or else that of the error of a file which has caused it.
 #[must_use]
-pub fn find(hints: &Hints, error: &str) -> Option<String> {
-    let lacks_advice = |part: &str| error.split_once(part).is_some_and(|(_, rest)| !rest.contains(';'));
-    hints.iter().find(|(part, _)| lacks_advice(part)).map(|(_, hint)| format!("Hint: {hint}"))
+pub fn find(failure: &Failure) -> Option<&'static str> {
+    let of_restore = failure.cause().and_then(|error| match error {
+        restore::Error::NotEmpty(_) => {
+            Some("a restore overwrites nothing; name a new directory, or stop the member and move this one away")
+        }
+        restore::Error::Members(bootstrap::Error::UnknownName(_)) => Some(
+            "list this member in --initial-cluster, as NAME=PEER-URL, and give that URL in --initial-advertise-peer-urls",
+        ),
+        _ => None,
+    });
+    let of_database = failure.cause().and_then(|error| match error {
+        backend::Error::Locked(_) => Some(
+            "stop the member, or wait for the other tool that uses the file; a running member is served by etcdctl",
+        ),
+        backend::Error::NotBolt(_) => {
+            Some("give a file from 'etcdctl snapshot save'; if it is compressed, unpack it first")
+        }
+        _ if failure.cause::<Arc<io::Error>>()?.kind() == io::ErrorKind::IsADirectory => {
+            Some("give a file; the database of a data directory is member/snap/db")
+        }
+        _ => None,
+    });
+    failure.hint.or(of_restore).or(of_database)
+}
+
+/// Returns a hint as it is printed.
+#[must_use]
+pub fn line(hint: &str) -> String {
+    format!("Hint: {hint}")
 }
 
 /// Prints `lines` with the error, and returns what is left to print. On a terminal they follow the error. Elsewhere
@@ -62,18 +57,5 @@ pub fn add(mut failure: Failure, lines: &[String]) -> Failure {
 pub fn name_product() {
     if std::io::stderr().is_terminal() {
         eprintln!("Balsa version: {}", env!("CARGO_PKG_VERSION"));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn error_with_advice_of_its_own_gets_no_hint() {
-        let hints = &[("denied", "ask root")];
-        assert_eq!(find(hints, "access denied (a)"), Some("Hint: ask root".to_owned()));
-        assert_eq!(find(hints, "access denied; give another prefix"), None);
-        assert_eq!(find(hints, "other"), None);
     }
 }

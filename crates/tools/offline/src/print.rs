@@ -52,7 +52,8 @@ pub fn print(format: Format, json: &impl Serialize, columns: &[Column]) -> Resul
             terminal::table::draw(&headings, &[cells], &mut out)?;
         }
         Format::Protobuf => {
-            return Err(Failure::new(code::BAD_FEATURE, "protobuf not supported as output format"));
+            return Err(Failure::new(code::BAD_FEATURE, "protobuf not supported as output format")
+                .with_hint(cli::FORMAT_HINT));
         }
     }
     Ok(())

@@ -72,8 +72,7 @@ impl Target {
             OsDisk.list(dir).is_ok_and(|names| names.iter().all(is_ignored))
         };
         if OsDisk.exists(&self.data_dir) && !is_unused(&self.data_dir) {
-            let text = format!("data-dir {} not empty or could not be read", golang::quote(data_dir));
-            return Err(Error::Target(text));
+            return Err(Error::NotEmpty(data_dir.to_string()));
         }
         if self.has_wal_dir && !(is_file_system_root(&self.wal_dir) && is_unused(&self.wal_dir)) {
             let text = format!("wal-dir {} exists", golang::quote(wal_dir));

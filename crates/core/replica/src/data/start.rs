@@ -96,7 +96,7 @@ pub enum StartEvent<'a> {
 #[allow(missing_docs)]
 pub enum DataDirError {
     #[error("{0}: {1}")]
-    Disk(String, io::Error),
+    Disk(String, #[source] io::Error),
     #[error(transparent)]
     Wal(#[from] wal::Error),
     #[error(transparent)]

@@ -54,7 +54,7 @@ async fn diagnose(mut call: Call) -> Result<(), Failure> {
     let path = call.flags.text("output-file");
     let failed = |text: String| Failure::new(code::GENERAL, text);
     // A wrong path is reported before the members are queried.
-    let file = if path.is_empty() { None } else { Some(NewFile::create(path).map_err(failed)?) };
+    let file = if path.is_empty() { None } else { Some(NewFile::create(path)?) };
     let own_timeout = call.flags.changed("command-timeout").then(|| call.flags.duration("command-timeout"));
     let options = collect::Options {
         metrics_urls: call.flags.list("metrics-url"),

@@ -69,8 +69,9 @@ pub async fn run(
     } else {
         println!("Nothing was written.");
     }
-    result.map_err(|Failure { code, text }| {
-        Failure::new(code, format!("{}\nTo finish, run:\n  {again}", text.unwrap_or_default()))
+    result.map_err(|failure| {
+        let text = format!("{}\nTo finish, run:\n  {again}", failure.text.as_deref().unwrap_or_default());
+        Failure { text: Some(text), ..failure }
     })
 }
 

@@ -143,8 +143,11 @@ fn read_password(config: &Config) -> Result<String, String> {
     if path.is_empty() {
         return parse_password(&config.root_password).map_err(|reason| format!("--root-password: {reason}"));
     }
-    let text = std::fs::read_to_string(path)
-        .map_err(|error| format!("cannot read --root-password-file {path}: {error}"))?;
+    let text = std::fs::read_to_string(path).map_err(|error| {
+        format!(
+            "cannot read --root-password-file {path}: {error}; correct the path, or the owner of the file"
+        )
+    })?;
     parse_password(&text).map_err(|reason| format!("--root-password-file {path}: {reason}"))
 }
 

@@ -17,8 +17,10 @@ use std::time::{Duration, Instant, SystemTime};
 use ::audit::policy::MethodPolicy;
 use ::audit::{Action, Certificate, Level, Policy, Record, Stage, Subject};
 use bytes::Bytes;
+use engine::end::StartError;
 use engine::stats::Stats;
 use engine::status::{self, Code, Status};
+use golang::OpError;
 use grpc::listener::Client;
 use grpc::response_body::Body;
 use logging as log;
@@ -70,7 +72,7 @@ impl AuditLog {
     ///
     /// # Errors
     /// The policy is invalid or the file cannot be used. The text is for the operator.
-    pub fn open(config: &Audit, paths: &'static [&'static str]) -> Result<Option<OpenLog>, String> {
+    pub fn open(config: &Audit, paths: &'static [&'static str]) -> Result<Option<OpenLog>, StartError> {
         if config.path.is_empty() {
             if *config != Config::default().audit {
                 log::warning!("the --audit-log-* flags have no effect without --audit-log");
@@ -78,8 +80,7 @@ impl AuditLog {
             return Ok(None);
         }
         let policy = policy_of(config, paths)?;
-        let file =
-            writer::LogFile::open(config).map_err(|reason| format!("audit log {}: {reason}", config.path))?;
+        let file = writer::LogFile::open(config).map_err(OpError::file("audit log", &config.path))?;
         Ok(Some(OpenLog { paths, policy, mode: config.mode, file }))
     }
 
@@ -87,7 +88,7 @@ impl AuditLog {
     ///
     /// # Errors
     /// The policy is invalid.
-    pub fn check(config: &Audit, paths: &[&'static str]) -> Result<(), String> {
+    pub fn check(config: &Audit, paths: &[&'static str]) -> Result<(), StartError> {
         policy_of(config, paths).map(drop)
     }
 
@@ -142,16 +143,17 @@ impl OpenLog {
     }
 }
 
-fn policy_of(config: &Audit, paths: &[&'static str]) -> Result<Policy, String> {
-    match config.policy.as_str() {
-        "" => Ok(Policy::default()),
-        path => read_policy(path, paths).map_err(|reason| format!("audit log policy {path}: {reason}")),
+fn policy_of(config: &Audit, paths: &[&'static str]) -> Result<Policy, StartError> {
+    let file = config.policy.as_str();
+    if file.is_empty() {
+        return Ok(Policy::default());
     }
+    let bytes = std::fs::read(file).map_err(OpError::file("audit log policy", file))?;
+    Ok(parse_policy(bytes, file, paths).map_err(|reason| format!("audit log policy {file}: {reason}"))?)
 }
 
-/// Reads a policy for the methods with these paths, and warns about doubtful rules.
-fn read_policy(file: &str, paths: &[&'static str]) -> Result<Policy, String> {
-    let bytes = std::fs::read(file).map_err(|error| golang::io_error(&error))?;
+/// Parses a policy for the methods with these paths, and warns about doubtful rules.
+fn parse_policy(bytes: Vec<u8>, file: &str, paths: &[&'static str]) -> Result<Policy, String> {
     let text = String::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
     let text = text.ok_or("the file is not encoded in UTF-8; save it as UTF-8")?;
     let methods: Vec<&str> = paths.iter().map(|path| short_name(path)).collect();

@@ -127,7 +127,7 @@ fn file_without_a_complete_line_is_started_again() {
 fn files_that_are_no_audit_log_and_locked_files_are_refused() {
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join("audit.log");
-    let error = |path| AuditLog::open(&config(path), crate::rpc::PATHS).err().expect("refused");
+    let error = |path| AuditLog::open(&config(path), crate::rpc::PATHS).err().expect("refused").to_string();
     fs::write(&path, "root:x:0:0\n").expect("a file");
     assert!(error(&path).ends_with("the file is no audit log; move it away, or name another one"));
     assert_eq!(fs::read_to_string(&path).expect("text"), "root:x:0:0\n");
@@ -155,7 +155,7 @@ fn error_for_an_invalid_policy_has_its_path_and_line() {
     let policy = dir.path().join("policy.yaml");
     fs::write(&policy, "rules:\n- level: nothing\n").expect("a file");
     let config = Audit { policy: policy.display().to_string(), ..config(&dir.path().join("audit.log")) };
-    let error = AuditLog::open(&config, crate::rpc::PATHS).err().expect("refused");
+    let error = AuditLog::open(&config, crate::rpc::PATHS).err().expect("refused").to_string();
     let expected = format!(
         "audit log policy {}: rule 1, line 2: level \"nothing\" is unknown; write `metadata` or `none`",
         policy.display()
@@ -170,7 +170,8 @@ fn policy_in_utf_16_is_refused_with_advice() {
     for text in ["\u{feff}rules: []", "rules: []"] {
         fs::write(&policy, text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>())
             .expect("a file");
-        let error = read_policy(&policy.display().to_string(), crate::rpc::PATHS).expect_err("refused");
+        let error = parse_policy(fs::read(&policy).expect("a file"), "policy.yaml", crate::rpc::PATHS)
+            .expect_err("refused");
         assert_eq!(error, "the file is not encoded in UTF-8; save it as UTF-8");
     }
 }

@@ -34,7 +34,7 @@ pub(super) struct LogFile {
 
 impl LogFile {
     /// Opens the file and finds the end of its hash chain. Locks the file, because two writers would break the chain.
-    pub fn open(config: &Audit) -> Result<LogFile, String> {
+    pub fn open(config: &Audit) -> io::Result<LogFile> {
         let path = Path::new(&config.path);
         let limits = Rotation {
             max_size_mb: config.max_size_mb,
@@ -45,8 +45,7 @@ impl LogFile {
         if path.metadata().is_ok_and(|metadata| metadata.file_type().is_fifo()) {
             log::info!("waiting until the pipe of the audit log has a reader", "path" = &config.path);
         }
-        let file = RotatingFile::open(path, "audit log", &settings, Access::Private, log::report_file_error);
-        let file = file.map_err(io_text)?;
+        let file = RotatingFile::open(path, "audit log", &settings, Access::Private, log::report_file_error)?;
         lock(file.file())?;
         if file.backups().is_none() {
             log::warning!(
@@ -57,15 +56,15 @@ impl LogFile {
         }
         let mut log = LogFile::resume(file, config)?;
         // The chain may continue from a rotated file, which therefore must not be removed earlier.
-        log.file.start_cleaner().map_err(io_text)?;
+        log.file.start_cleaner()?;
         Ok(log)
     }
 
     /// Finds the end of the hash chain, and what must be written to continue it.
-    fn resume(file: RotatingFile, config: &Audit) -> Result<LogFile, String> {
-        let metadata = file.file().metadata().map_err(io_text)?;
+    fn resume(file: RotatingFile, config: &Audit) -> io::Result<LogFile> {
+        let metadata = file.file().metadata()?;
         let (tail, found) = match metadata.is_file() {
-            true => last_line(Path::new(&config.path)).map_err(io_text)?,
+            true => last_line(Path::new(&config.path))?,
             false => (Vec::new(), None),
         };
         let mut log = LogFile { file, chain: Chain::default(), newline: false, events: Vec::new() };
@@ -73,11 +72,13 @@ impl LogFile {
             log.chain = end_of_backups(&log.file).unwrap_or_default();
             if !tail.is_empty() {
                 if !log.chain.is_next_line_cut(&tail) {
-                    return Err("the file is no audit log; move it away, or name another one".into());
+                    return Err(io::Error::other(
+                        "the file is no audit log; move it away, or name another one",
+                    ));
                 }
                 // The only line is incomplete. The first line of a file never holds a record, so it can be discarded
                 // and written again.
-                log.file.file().set_len(0).map_err(io_text)?;
+                log.file.file().set_len(0)?;
             }
             log.events.push(Event::Opened { previous: log.chain.hash });
             return Ok(log);
@@ -100,15 +101,11 @@ impl LogFile {
     }
 }
 
-fn io_text(error: io::Error) -> String {
-    golang::io_error(&error)
-}
-
-fn lock(file: &File) -> Result<(), String> {
+fn lock(file: &File) -> io::Result<()> {
     match flock(file, FlockOperation::NonBlockingLockExclusive) {
-        Err(rustix::io::Errno::WOULDBLOCK) => {
-            Err("another process writes to the file; give each member an audit log of its own".into())
-        }
+        Err(rustix::io::Errno::WOULDBLOCK) => Err(io::Error::other(
+            "another process writes to the file; give each member an audit log of its own",
+        )),
         // Some file systems do not support locks.
         _ => Ok(()),
     }

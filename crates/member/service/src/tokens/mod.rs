@@ -111,7 +111,7 @@ impl Tokens {
 
 /// Returns the beginning of the token's hash, which identifies the token in the log without revealing it.
 fn fingerprint(token: &str) -> String {
-    Sha256::digest(token)[..FINGERPRINT_DIGITS / 2].iter().map(|byte| format!("{byte:02x}")).collect()
+    data_encoding::HEXLOWER.encode(&Sha256::digest(token)[..FINGERPRINT_DIGITS / 2])
 }
 
 #[cfg(test)]

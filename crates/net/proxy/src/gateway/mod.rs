@@ -45,7 +45,7 @@ pub async fn serve(flags: &Flags, on_ready: impl FnOnce()) -> Result<(), String>
     if let Some(address) = addresses.iter().find(|address| !address::has_port(address)) {
         return Err(format!("error parsing endpoint {}", golang::quote(address)));
     }
-    let listener = Listener::bind(&url, false)?;
+    let listener = Listener::bind(&url, false).map_err(|error| error.to_string())?;
     for address in &addresses {
         address::check_no_loop(address, &listener.address()).await?;
     }

@@ -78,14 +78,19 @@ pub async fn serve(flags: &Flags, on_ready: impl FnOnce()) -> Result<(), String>
     let endpoints = discovery::endpoints(&discovery::targets(flags).await?);
     let proxy = Arc::new(Proxy::new(flags, identity, endpoints.clone())?);
 
-    let (client_security, listener) = (security(Role::Client)?, Listener::bind(&url, false)?);
+    let (client_security, listener) =
+        (security(Role::Client)?, Listener::bind(&url, false).map_err(|error| error.to_string())?);
     let address = listener.address();
     for endpoint in &endpoints {
         address::check_no_loop(endpoint, &address).await?;
     }
     let metrics = match metrics_url {
-        Some(url) if !url.scheme.is_secure() => Some((Listener::bind(&url, false)?, Security::Plain)),
-        Some(url) if files.is_some() => Some((Listener::bind(&url, false)?, security(Role::Metrics)?)),
+        Some(url) if !url.scheme.is_secure() => {
+            Some((Listener::bind(&url, false).map_err(|error| error.to_string())?, Security::Plain))
+        }
+        Some(url) if files.is_some() => {
+            Some((Listener::bind(&url, false).map_err(|error| error.to_string())?, security(Role::Metrics)?))
+        }
         Some(url) => {
             return Err(format!("--metrics-addr {url} needs --cert-file and --key-file, or --auto-tls"));
         }

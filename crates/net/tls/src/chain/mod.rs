@@ -19,8 +19,8 @@ use x509_parser::x509::{AttributeTypeAndValue, X509Version};
 use self::extensions::Extensions;
 pub(crate) use self::names::{Name, alternative_names};
 use self::signature::{PublicKey, Signature};
-use crate::Error;
 use crate::certificate::{Names, attribute_text, parse, rfc3339};
+use crate::{Defect, Error};
 
 /// Issuers that one verification may try, as in Go. Each costs a signature check.
 const ISSUERS_MAX: usize = 100;
@@ -39,12 +39,14 @@ pub fn is_not_for_clients(cert_file: &str) -> bool {
     leaf.is_some_and(|leaf| leaf.extensions.forbidden_usages.contains(&Usage::Client))
 }
 
-/// Why a certificate is not valid. Each variant has its own TLS alert, and contains the text for the log.
+/// Why a certificate is not valid, and Go's text for that.
 #[derive(Debug)]
-pub(crate) enum Invalid {
-    UnknownAuthority(String),
-    Expired(String),
-    Other(String),
+pub(crate) struct Invalid(pub(crate) Defect, pub(crate) String);
+
+impl Invalid {
+    pub(crate) fn other(text: String) -> Invalid {
+        Invalid(Defect::Other, text)
+    }
 }
 
 /// The parts of a certificate that verification needs.
@@ -116,7 +118,7 @@ impl Certificate {
     /// Checks what applies to a certificate at any position of a path.
     fn check_alone(&self, now: i64) -> Result<(), Invalid> {
         if self.extensions.has_unknown_critical {
-            return Err(Invalid::Other("x509: unhandled critical extension".into()));
+            return Err(Invalid::other("x509: unhandled critical extension".into()));
         }
         let (relation, limit) = match now {
             _ if now < self.not_before => ("before", self.not_before),
@@ -124,9 +126,12 @@ impl Certificate {
             _ => return Ok(()),
         };
         let (now, limit) = (rfc3339(now), rfc3339(limit));
-        Err(Invalid::Expired(format!(
-            "x509: certificate has expired or is not yet valid: current time {now} is {relation} {limit}"
-        )))
+        Err(Invalid(
+            Defect::Expired,
+            format!(
+                "x509: certificate has expired or is not yet valid: current time {now} is {relation} {limit}"
+            ),
+        ))
     }
 
     /// Checks that this certificate may sign others, and has signed `child`.
@@ -187,7 +192,7 @@ pub(crate) fn verify(
 ) -> Result<(), Invalid> {
     leaf.check_alone(now)?;
     if let Some(host) = host {
-        leaf.names.check_host(host).map_err(Invalid::Other)?;
+        leaf.names.check_host(host)?;
     }
     let mut search = Search {
         intermediates,
@@ -203,7 +208,7 @@ pub(crate) fn verify(
         false => search.extend(&[], leaf),
     };
     // A path that reached a trusted certificate explains more than a dead end.
-    found.map_err(|dead_end| search.refused.describe().map_or(dead_end, Invalid::Other))
+    found.map_err(|dead_end| search.refused.describe().map_or(dead_end, Invalid::other))
 }
 
 /// State of the search for a path.
@@ -226,7 +231,7 @@ impl<'a> Search<'a> {
         let (mut failure, mut hint) = (None, None);
         for (issuer, is_trusted) in trusted.chain(intermediates) {
             self.issuers_left = self.issuers_left.checked_sub(1).ok_or_else(|| {
-                Invalid::Other(
+                Invalid::other(
                     "x509: signature check attempts limit reached while verifying certificate chain".into(),
                 )
             })?;
@@ -249,7 +254,7 @@ impl<'a> Search<'a> {
         }
         Err(failure.unwrap_or_else(|| {
             let hint = hint.unwrap_or_default();
-            Invalid::UnknownAuthority(format!("x509: certificate signed by unknown authority{hint}"))
+            Invalid(Defect::UnknownAuthority, format!("x509: certificate signed by unknown authority{hint}"))
         }))
     }
 
@@ -262,13 +267,13 @@ impl<'a> Search<'a> {
     ) -> Result<(), Invalid> {
         issuer.check_alone(self.now)?;
         if !is_trusted && !issuer.extensions.is_ca {
-            return Err(Invalid::Other(
+            return Err(Invalid::other(
                 "x509: certificate is not authorized to sign other certificates".into(),
             ));
         }
         let intermediates = path.len() - 1;
         if issuer.extensions.intermediates_max.is_some_and(|max| intermediates > max as usize) {
-            return Err(Invalid::Other("x509: too many intermediates for path length constraint".into()));
+            return Err(Invalid::other("x509: too many intermediates for path length constraint".into()));
         }
         if is_trusted { self.check_path(&[path, &[issuer]].concat()) } else { self.extend(path, issuer) }
     }
@@ -285,7 +290,7 @@ impl<'a> Search<'a> {
         } else {
             return Ok(());
         }
-        Err(Invalid::Other(NO_VALID_CHAINS.into()))
+        Err(Invalid::other(NO_VALID_CHAINS.into()))
     }
 }
 

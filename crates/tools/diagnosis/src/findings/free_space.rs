@@ -5,9 +5,6 @@ use golang::size;
 use super::{Critical, Finding, Note, Warning, finding, list_matching_members, responding};
 use crate::collect::{MemberResponses, Report};
 
-/// The size of a segment of the WAL, and how many of them make a smaller volume.
-const SEGMENT_BYTES_MAX: u64 = 64_000_000;
-const SEGMENTS: u64 = 64;
 /// A volume with room for fewer segments is almost full.
 const LOW_SEGMENTS: u64 = 4;
 const ADVICE: &str = "Enlarge the volume, or delete files of other programs, but none in member/wal. A member exits when a \
@@ -48,7 +45,7 @@ fn segment_bytes(responses: &MemberResponses, dir: &str) -> u64 {
     let mut sizes =
         responses.metrics.iter().flat_map(|metrics| metrics.by_label("balsa_disk_size_bytes", "dir"));
     let volume_bytes = sizes.find(|(name, _)| *name == dir).map_or(u64::MAX, |(_, bytes)| bytes as u64);
-    (volume_bytes / SEGMENTS).min(SEGMENT_BYTES_MAX)
+    disk::Volume { bytes: volume_bytes, ..disk::Volume::UNKNOWN }.segment_bytes()
 }
 
 /// Returns the value of a gauge, unless the member lacks it or reports 0.

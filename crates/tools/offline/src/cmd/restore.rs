@@ -167,7 +167,10 @@ fn execute_with(
             Failure::silent(code::INTERRUPTED)
         }
         Error::MissingHash => {
-            Failure::new(code::GENERAL, "snapshot missing hash but --skip-hash-check=false")
+            Failure::new(code::GENERAL, "snapshot missing hash but --skip-hash-check=false").with_hint(
+                "if the file is compressed, unpack it; for the database of a data directory, add --skip-hash-check; \
+                 otherwise the snapshot is incomplete or was changed, so copy it again",
+            )
         }
         Error::BrokenStream { bytes: 0 } => Failure::new(
             code::GENERAL,
@@ -189,7 +192,7 @@ pub fn options(snapshot: PathBuf, flags: &Flags, settings: &MemberSettings) -> R
     let invalid = |text: String| Failure::new(code::GENERAL, text);
     let urls = flags.text("initial-advertise-peer-urls").split(',');
     let advertised = urls.map(Url::parse).collect::<Result<Vec<Url>, _>>().map_err(invalid)?;
-    let urls_by_name = bootstrap::parse(flags.text("initial-cluster")).map_err(invalid)?;
+    let urls_by_name = bootstrap::parse(flags.text("initial-cluster"))?;
     let options = Options {
         snapshot,
         data_dir: match flags.text("data-dir") {
@@ -207,12 +210,12 @@ pub fn options(snapshot: PathBuf, flags: &Flags, settings: &MemberSettings) -> R
         skip_hash_check: flags.is_on("skip-hash-check"),
         map_min_bytes: flags.uint("initial-memory-map-size"),
     };
-    check_advertised(&options.local_member()?, &advertised).map_err(invalid)?;
+    check_advertised(&options.local_member()?, &advertised)?;
     Ok(options)
 }
 
 /// Checks that `local` has the advertised URLs. Waits for host names that cannot be resolved yet.
-fn check_advertised(local: &Member, advertised: &[Url]) -> Result<(), String> {
+fn check_advertised(local: &Member, advertised: &[Url]) -> Result<(), bootstrap::Error> {
     let deadline = std::time::Instant::now() + bootstrap::RESOLVE_TIMEOUT;
     let retry = |url: &Url, error: &io::Error| {
         let fields = [("url", url.to_string().into()), ("error", error.to_string().into())];

@@ -1,0 +1,95 @@
+//! The errors of this crate.
+
+use std::io;
+
+use crate::{Alert, error_text};
+
+/// An error of certificates, settings or handshakes, with the text of etcd.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{text}")]
+pub struct Error {
+    kind: ErrorKind,
+    text: String,
+}
+
+/// The errors that callers distinguish.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(missing_docs, reason = "the names of the fields say enough")]
+pub enum ErrorKind {
+    /// A file cannot be read.
+    File {
+        path: String,
+        kind: io::ErrorKind,
+    },
+    /// A certificate or its key is not configured.
+    IncompletePair,
+    /// A file has no PEM block.
+    NoPem,
+    /// The key does not belong to the certificate.
+    WrongKey,
+    /// The cipher suites lack those that HTTP/2 requires.
+    NoSuiteForHttp2,
+    /// The certificate of the other side is invalid. `reason` is the text of Go's `x509`.
+    Unverified {
+        defect: Defect,
+        reason: String,
+    },
+    /// The other side has refused the session.
+    Alert(Alert),
+    Other,
+}
+
+/// Why a certificate is invalid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Defect {
+    /// No trusted CA has issued it.
+    UnknownAuthority,
+    /// It or its CA has expired, or is not yet valid.
+    Expired,
+    /// It names the host only in its common name.
+    CommonNameOnly,
+    /// The host is a name, and the certificate lists none.
+    NoNames,
+    /// The host is an IP address, and the certificate lists none.
+    NoAddresses,
+    /// It lists other hosts.
+    OtherHost,
+    /// Anything else.
+    Other,
+}
+
+impl Error {
+    pub(crate) fn new(text: impl Into<String>) -> Error {
+        Error::of(ErrorKind::Other, text)
+    }
+
+    /// Creates an error of this kind.
+    pub fn of(kind: ErrorKind, text: impl Into<String>) -> Error {
+        Error { kind, text: text.into() }
+    }
+
+    /// Returns what has gone wrong.
+    pub fn kind(&self) -> &ErrorKind {
+        &self.kind
+    }
+}
+
+impl From<String> for Error {
+    fn from(text: String) -> Error {
+        Error::new(text)
+    }
+}
+
+/// Converts the error of a socket or a TLS session.
+impl From<&io::Error> for Error {
+    fn from(error: &io::Error) -> Error {
+        let kind = match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+            Some(rustls::Error::AlertReceived(alert)) => ErrorKind::Alert(*alert),
+            Some(rustls::Error::InvalidCertificate(reason)) => {
+                ErrorKind::Unverified { defect: Defect::Other, reason: format!("x509: {reason}") }
+            }
+            _ => ErrorKind::Other,
+        };
+        Error::of(kind, error_text(error))
+    }
+}
