@@ -110,8 +110,10 @@ fn of_bootstrap(error: &BootstrapError) -> Option<Diagnosis> {
             "the cluster has another version; set --emulated-version to the one that 'etcdctl endpoint status' shows", &[]),
         BootstrapError::DataDir(_) => {
             let mut chain = std::iter::successors(error.source(), |&error| error.source());
-            let hint = chain.find_map(io_kind).and_then(of_file)?;
-            Diagnosis::new(hint, &["data-dir", "wal-dir"])
+            let kind = chain.find_map(io_kind)?;
+            // That error names the owner that the directory needs.
+            let hint = of_file(kind).filter(|_| kind != ErrorKind::PermissionDenied);
+            Diagnosis { hint, subjects: vec![Subject::Flag("data-dir"), Subject::Flag("wal-dir")] }
         }
         _ => return None,
     })

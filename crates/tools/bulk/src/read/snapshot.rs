@@ -1,4 +1,5 @@
 //! Opens a snapshot read-only.
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use backend::{ReadTx, Reader};
@@ -29,7 +30,18 @@ impl SnapshotFile {
     pub async fn open(path: &Path) -> Result<SnapshotFile> {
         let path = if path.is_dir() { restore::snap_dir(path).join("db") } else { path.to_owned() };
         blocking(move || {
-            let explain = |error: restore::Error| Error::Failed(format!("{error}\n{EXPECTED}"));
+            let explain = |error: restore::Error| {
+                let advice = match &error {
+                    restore::Error::File { source, .. } if source.kind() == ErrorKind::PermissionDenied => {
+                        "This user may not read it; use sudo, or ask its owner for a copy."
+                    }
+                    restore::Error::Database { source: backend::Error::Locked(_), .. } => {
+                        "Stop the member, or wait for the other tool that uses the file."
+                    }
+                    _ => EXPECTED,
+                };
+                Error::Failed(format!("{error}\n{advice}"))
+            };
             let file = restore::source::Source::open(&OsDisk, &path).map_err(explain)?;
             let reader = Reader::open_checked(&OsDisk, &path)
                 .map_err(|error| explain(restore::Error::database(&path, error)))?;
