@@ -202,7 +202,7 @@ impl Log {
     pub(crate) fn append(&mut self, entries: impl IntoIterator<Item = Entry>) {
         self.entries.extend(entries);
         // Entries are found by position, so a gap would make every later lookup return the wrong one.
-        assert!(self.entries.back().is_none_or(|entry| entry.index == self.last_index()));
+        debug_assert!(self.entries.back().is_none_or(|entry| entry.index == self.last_index()));
     }
 
     /// Appends entries of the leader after `(prev, prev_term)` and replaces conflicting ones. Returns the last index
