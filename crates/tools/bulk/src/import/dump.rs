@@ -246,17 +246,20 @@ mod tests {
         for mark in ["", "\u{feff}"] {
             let file = [mark.as_bytes(), br#"{"keys": [{"key": "a", "value": ""#, b"\xe9\"}]}"].concat();
             let error = parse(&file, &DumpOptions::default()).err().unwrap();
-            assert!(error.starts_with("line 1, column 35: ") && error.contains("UTF-8"), "{error}");
+            assert!(error.starts_with("line 1, column 34: ") && error.contains("UTF-8"), "{error}");
         }
     }
 
     #[test]
-    fn invalid_utf_16_is_refused() {
-        let text = "\u{feff}{\"keys\": [{\"key\": \"a\", \"value\": \"?\"}]}".encode_utf16();
-        let units = text.map(|unit| if unit == u16::from(b'?') { 0xd800 } else { unit });
-        let error =
-            parse(&Vec::from_iter(units.flat_map(u16::to_le_bytes)), &DumpOptions::default()).err().unwrap();
-        assert!(error.contains("invalid UTF-16"), "{error}");
+    fn invalid_utf_16_is_refused_but_the_replacement_character_is_kept() {
+        let parse_with = |wanted: u16| {
+            let text = "\u{feff}{\"keys\": [{\"key\": \"a\", \"value\": \"?\"}]}".encode_utf16();
+            let units = text.map(|unit| if unit == u16::from(b'?') { wanted } else { unit });
+            parse(&Vec::from_iter(units.flat_map(u16::to_le_bytes)), &DumpOptions::default())
+        };
+        let error = parse_with(0xd800).err().unwrap();
+        assert!(error.starts_with("line 1, column 34: this is no text"), "{error}");
+        assert_eq!(pairs(&parse_with(0xfffd).unwrap())[0].1, "\u{fffd}".as_bytes());
     }
 
     #[test]

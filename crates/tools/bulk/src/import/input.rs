@@ -2,14 +2,16 @@
 use std::cell::Cell;
 use std::fmt;
 use std::io::{self, BufRead, BufReader, Read};
+use std::ops::Range;
 
-use encoding_rs_io::{DecodeReaderBytes, DecodeReaderBytesBuilder};
+use encoding_rs::{Decoder, DecoderResult};
 
 /// Limit on the text of an entry, which the parser holds in memory. A value of 32 MiB fits as base64.
 pub const ENTRY_BYTES_MAX: usize = 64 << 20;
 /// Each of several joined files can begin with a byte order mark, or with the prompt that `get --user` prints on stdout.
 const NOISE: [&[u8]; 6] = [b" ", b"\t", b"\r", b"\n", "\u{feff}".as_bytes(), b"Password: "];
-const GZIP_MAGIC: &[u8] = &[0x1f, 0x8b];
+/// The first byte of a compressed file. Its second is no text.
+const GZIP_START: u8 = 0x1f;
 const BUFFER_BYTES: usize = 256 << 10;
 
 /// The position of a byte. Lines and columns begin at 1.
@@ -32,8 +34,6 @@ pub struct Progress {
     column: Cell<usize>,
     is_within_line: Cell<bool>,
     entry_bytes: Cell<usize>,
-    /// Whether the file begins with a byte order mark of UTF-16, once it has been read from.
-    is_utf16: Cell<Option<bool>>,
 }
 
 impl Progress {
@@ -70,42 +70,42 @@ pub enum Next {
     End,
 }
 
-/// A file that tells [`Progress`] its encoding, which the decoder keeps to itself.
-struct File<'a>(&'a mut dyn Read, &'a Progress);
-
-impl Read for File<'_> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let len = self.0.read(buffer)?;
-        self.1.is_utf16.update(|known| known.or(buffer[..len].first().map(|first| *first >= 0xfe)));
-        Ok(len)
-    }
-}
-
 /// The text of a file in UTF-8, or in UTF-16 with a byte order mark.
 pub struct Input<'a> {
-    text: BufReader<DecodeReaderBytes<File<'a>, Vec<u8>>>,
-    /// The last three bytes of the text, if the file is in UTF-16.
-    recent: [u8; 3],
+    file: BufReader<&'a mut dyn Read>,
+    decoder: Decoder,
+    text: Vec<u8>,
+    /// The part of `text` that has not been read.
+    unread: Range<usize>,
+    /// Whether the file goes on with bytes that are no text. Replacing them would change a key or a value.
+    is_malformed: bool,
+    has_ended: bool,
     progress: &'a Progress,
 }
 
 impl<'a> Input<'a> {
     pub fn new(file: &'a mut dyn Read, progress: &'a Progress) -> Input<'a> {
-        // Invalid UTF-8 must reach the parser, which refuses it. The decoder would replace it.
-        let text =
-            DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(File(file, progress));
-        Input { text: BufReader::with_capacity(BUFFER_BYTES, text), recent: [0; 3], progress }
+        Input {
+            file: BufReader::with_capacity(BUFFER_BYTES, file),
+            decoder: encoding_rs::UTF_8.new_decoder(),
+            text: vec![0; BUFFER_BYTES],
+            unread: 0..0,
+            is_malformed: false,
+            has_ended: false,
+            progress,
+        }
     }
 
     /// Skips what may precede a document.
     pub fn skip_noise(&mut self) -> io::Result<Next> {
         loop {
             self.progress.begin_entry();
-            let first = match self.text.fill_buf()? {
+            self.decode()?;
+            let first = match self.text[self.unread.clone()] {
                 [] => return Ok(Next::End),
                 [b'{', ..] => return Ok(Next::Document),
-                ahead if ahead.starts_with(GZIP_MAGIC) => return Ok(Next::Gzip),
-                ahead => ahead[0],
+                [GZIP_START] if self.is_malformed => return Ok(Next::Gzip),
+                [first, ..] => first,
             };
             let Some(noise) = NOISE.into_iter().find(|noise| noise[0] == first) else {
                 self.progress.advance(first);
@@ -119,26 +119,38 @@ impl<'a> Input<'a> {
         }
     }
 
+    /// Makes sure that there is unread text, unless the file has ended.
+    #[cold]
+    fn decode(&mut self) -> io::Result<()> {
+        while self.unread.is_empty() {
+            if self.is_malformed {
+                self.progress.advance(0);
+                return Err(io::ErrorKind::InvalidData.into());
+            }
+            if self.progress.is_entry_too_large() {
+                return Err(io::ErrorKind::FileTooLarge.into());
+            }
+            if self.has_ended {
+                break;
+            }
+            let bytes = self.file.fill_buf()?;
+            self.has_ended = bytes.is_empty();
+            let (result, read, written) =
+                self.decoder.decode_to_utf8_without_replacement(bytes, &mut self.text, self.has_ended);
+            self.file.consume(read);
+            self.unread = 0..written;
+            self.is_malformed = matches!(result, DecoderResult::Malformed(..));
+        }
+        Ok(())
+    }
+
     #[inline]
     fn next_byte(&mut self) -> io::Result<Option<u8>> {
-        let Some(&byte) = self.text.fill_buf()?.first() else { return Ok(None) };
-        self.text.consume(1);
-        self.progress.advance(byte);
-        if self.progress.is_entry_too_large() {
-            return Err(io::ErrorKind::FileTooLarge.into());
+        if self.unread.is_empty() {
+            self.decode()?;
         }
-        // The decoder replaces invalid UTF-16, which would change a key or a value.
-        if self.progress.is_utf16.get() == Some(true) {
-            self.recent = [self.recent[1], self.recent[2], byte];
-            if self.recent == "\u{fffd}".as_bytes() {
-                let at = self.progress.position();
-                let text = format!(
-                    "{at}: invalid UTF-16, or the character U+FFFD; correct it, or save the file as UTF-8"
-                );
-                return Err(io::Error::new(io::ErrorKind::InvalidData, text));
-            }
-        }
-        Ok(Some(byte))
+        let byte = self.unread.next().map(|at| self.text[at]);
+        Ok(byte.inspect(|byte| self.progress.advance(*byte)))
     }
 }
 

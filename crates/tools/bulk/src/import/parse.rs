@@ -54,7 +54,7 @@ impl Dump {
 
         let mut is_empty = true;
         loop {
-            match input.skip_noise()? {
+            match input.skip_noise().map_err(|error| describe_io(error, progress.position()))? {
                 Next::Document => is_empty = false,
                 Next::Gzip => {
                     return Err("it is compressed; run `gzip -dc FILE | etcdctl import -`".to_owned().into());
@@ -117,7 +117,9 @@ impl<'a> Parser<'a> {
                 "the entry is larger than {} MiB; remove it, and write its key with `etcdctl put`",
                 ENTRY_BYTES_MAX >> 20
             ),
-            Category::Io => return DumpError::Read(error.into()),
+            Category::Io => {
+                return describe_io(error.into(), self.failed_at.unwrap_or(self.progress.position()));
+            }
             Category::Eof => {
                 "the JSON is truncated; export the keys again, or restore the closing brackets".to_owned()
             }
@@ -126,7 +128,9 @@ impl<'a> Parser<'a> {
             Category::Syntax => {
                 let text = error.to_string();
                 let reason = text.split(" at line ").next().unwrap_or_default();
-                format!("{reason}; the file must be valid JSON in UTF-8")
+                format!(
+                    r#"{reason}; JSON has straight double quotes and no comments, and a string needs \\, \" and \n"#
+                )
             }
         };
         format!("{}: {problem}", self.failed_at.unwrap_or(self.progress.position())).into()
@@ -277,6 +281,15 @@ impl<'de> Visitor<'de> for PartVisitor<'_, '_> {
             Part::List(_) => Ok(()),
             Part::Document | Part::Entry(_) => Err(E::invalid_type(Unexpected::Unit, &self)),
         }
+    }
+}
+
+fn describe_io(error: io::Error, at: Position) -> DumpError {
+    match error.kind() {
+        io::ErrorKind::InvalidData => {
+            format!("{at}: this is no text in UTF-8 or UTF-16; save the file as UTF-8").into()
+        }
+        _ => DumpError::Read(error),
     }
 }
 
