@@ -486,6 +486,22 @@ tests:
               summary: "etcd-a: peer.crt of m1 has less than 2 days left."
               description: Replace the file now. New connections fail once the certificate has expired.
 
+  - name: handshakes that keep failing are reported, a short burst is not
+    interval: 1m
+    input_series:
+      - series: balsa_failed_handshakes_total{job="etcd-a", instance="m1", side="client", reason="refused"}
+        values: 0+1x20
+      - series: balsa_failed_handshakes_total{job="etcd-a", instance="m1", side="peer", reason="refused"}
+        values: 0x3 9x17
+    alert_rule_test:
+      - alertname: EtcdHandshakesFailing
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: etcd-a, side: client}
+            exp_annotations:
+              summary: "etcd-a: TLS handshakes with a client keep failing."
+              description: Run `etcdctl clients` for the address and the error. After a change of the CA, restart kube-apiserver.
+
   - name: new failures of the audit log are reported, old ones are not
     interval: 1m
     input_series:

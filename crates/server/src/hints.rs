@@ -49,9 +49,16 @@ impl Diagnosis {
 
 /// Returns the mistakes that cause `error`. Without one, returns its hint, if it has one.
 pub fn find(error: &(dyn Error + 'static), mistakes: &[Mistake]) -> Vec<String> {
-    let mut chain = std::iter::successors(Some(error), |&error| error.source());
-    let Diagnosis { hint, subjects } = chain.find_map(diagnose).unwrap_or_default();
-    choose(&subjects, hint, mistakes)
+    let chain = || std::iter::successors(Some(error), |&error| error.source());
+    let Diagnosis { hint, subjects } = chain().find_map(diagnose).unwrap_or_default();
+    let files = chain().find_map(|error| error.downcast_ref::<tls::Error>()?.files());
+    let hint = match files {
+        Some(files) => {
+            Some(format!("check {files}{}", hint.map_or(String::new(), |hint| format!(": {hint}"))))
+        }
+        None => hint.map(String::from),
+    };
+    choose(&subjects, hint.as_deref(), mistakes)
 }
 
 /// Returns the mistakes about one of `subjects`, or else `hint`.

@@ -130,6 +130,8 @@ pub enum Answer {
     Unsupported,
     /// Nobody has responded, for this reason.
     Silent(String),
+    /// Somebody listens there, but the handshake has failed with this error.
+    TlsFailed(String),
 }
 
 /// The answers of one round, by the peer URLs that were asked.
@@ -141,7 +143,7 @@ impl Answers {
     pub fn report(&self, urls: &[String]) -> Option<&Report> {
         match self.0.get(urls)? {
             Answer::Report(report) => Some(report),
-            Answer::Unsupported | Answer::Silent(_) => None,
+            Answer::Unsupported | Answer::Silent(_) | Answer::TlsFailed(_) => None,
         }
     }
 
@@ -165,7 +167,7 @@ impl Answers {
     pub fn running(&self) -> impl Iterator<Item = (&Report, &Running)> {
         self.0.values().filter_map(|answer| match answer {
             Answer::Report(report @ Report { state: State::Runs(running), .. }) => Some((report, running)),
-            Answer::Report(_) | Answer::Unsupported | Answer::Silent(_) => None,
+            Answer::Report(_) | Answer::Unsupported | Answer::Silent(_) | Answer::TlsFailed(_) => None,
         })
     }
 }

@@ -133,6 +133,7 @@ impl View {
             Some(Answer::Report(report)) => report,
             Some(Answer::Unsupported) => return Cause::Unsupported,
             Some(Answer::Silent(reason)) => return Cause::Silent(reason.clone()),
+            Some(Answer::TlsFailed(error)) => return Cause::TlsFailed(error.clone()),
             None => return Cause::Silent("it was not asked".into()),
         };
         match &report.state {

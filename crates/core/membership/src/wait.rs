@@ -14,6 +14,7 @@ pub enum Cause {
     BadFile(String),
     BadApproval(String),
     Silent(String),
+    TlsFailed(String),
     Unsupported,
     OtherMember,
     OtherData,
@@ -45,6 +46,9 @@ impl Cause {
             Cause::BadApproval(_) => "cannot use its rescue file; correct or empty that file",
             Cause::Silent(_) => {
                 "does not answer; start it, if need be with an empty data directory, or take it off the list"
+            }
+            Cause::TlsFailed(_) => {
+                "runs, but TLS with it fails; correct the peer certificates or the CA files of both members"
             }
             Cause::Unsupported => {
                 "runs Go etcd, an older Balsa, or without --members-file; give it that flag"
@@ -141,6 +145,7 @@ impl fmt::Display for Wait {
             | Cause::BadApproval(detail)
             | Cause::FailedRecovery(detail)
             | Cause::Unusable(detail)
+            | Cause::TlsFailed(detail)
             | Cause::Silent(detail) => {
                 write!(f, " ({detail})")
             }

@@ -3,13 +3,18 @@
 //! Fields may be added, but not renamed or removed. A field that an older member lacks has its default.
 use serde::{Deserialize, Serialize};
 
+use crate::connections::{FailedHandshakes, Reason};
+
 /// The fields that tools read. The member writes them one by one, between those of its features.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Page {
     pub reason: String,
     pub member_id: String,
+    /// The release of Balsa. Empty up to 0.1.7.
+    pub release: String,
     pub leader_id: Option<String>,
+    pub failed_handshakes: Handshakes,
     pub raft: Raft,
     pub peers: Vec<Peer>,
     pub data: Data,
@@ -23,6 +28,14 @@ pub struct Page {
     pub root_password_unused: bool,
     /// Number of watch streams that wait for a revision beyond the next one of the cluster.
     pub watch_streams_ahead: usize,
+}
+
+/// The handshakes that have failed recently.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Handshakes {
+    pub clients: Vec<FailedHandshakes>,
+    pub peers: Vec<FailedHandshakes>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -66,6 +79,9 @@ pub struct Peer {
     /// Why the peer is not reached, while there is no leader.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
+    /// Why the member cannot connect to the peer, if TLS is the cause.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tls_failure: Option<Reason>,
 }
 
 #[derive(Default, Serialize, Deserialize)]

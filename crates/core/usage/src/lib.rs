@@ -5,6 +5,7 @@
 //! that members and tools share.
 #![allow(missing_docs, reason = "internal crate")]
 
+pub mod connections;
 mod gate;
 pub mod health;
 mod prefix;

@@ -77,7 +77,7 @@ impl Filler {
 /// `etcdctl` and the endpoint must be quoted for a shell. A second run does not overwrite the file.
 pub fn safe_compaction(file: &str, revision: i64, endpoint: &str, flags: &[String]) -> String {
     let flags = flags_for_one_member(flags);
-    // Unlike the flag, the variable does not conflict with the environment. The read lets a follower catch up.
+    // Go's etcdctl refuses the flag beside the variable. The read lets a follower catch up.
     format!(
         "(export ETCDCTL_ENDPOINTS={endpoint}; {{ test ! -e {file} || ! echo {file} exists, keep it; }} && \
          etcdctl get health --rev={revision} --keys-only{flags} && \

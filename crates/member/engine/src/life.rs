@@ -21,6 +21,7 @@ use crate::opened::{LaunchError, Opened};
 use crate::resources;
 use crate::standby::Standby;
 use crate::stats::Stats;
+use crate::stats::cause::Cause;
 use crate::{task, waiters};
 
 /// Time within which the other members call one that has started.
@@ -54,6 +55,10 @@ pub struct Life {
     started: StartTimes,
 }
 
+const WAITS_FOR_QUORUM: &str =
+    "this member waits for a quorum, or catches up with it; start the other members";
+const WAITS_FOR_ROOT: &str = "this member waits for a quorum that enables authentication; start the other members, or read the leader's log";
+
 /// What each kind of listener serves.
 pub struct Services {
     pub peer: Service,
@@ -83,11 +88,12 @@ impl Life {
         database.load_status()?;
         let (removed, failure) =
             (Arc::new(Notify::new()), Failure::new(host.on_fatal, Some(database.clone())));
-        let stats = Stats::new(config.metrics == Metrics::Extensive);
+        let stats = Stats::continuing(standby.refusals.clone(), config.metrics == Metrics::Extensive);
         stats.metrics.go_sched_gomaxprocs_threads.set(resources::cpus() as f64);
         // Peers have an event loop of their own, so that neither clients nor the disk delay messages between members.
         let peer_server =
             Server::start("peer", 1, peer_limits, stats.refusals.clone(), stopping.clone(), |_| ())?;
+        stats.peer_connections.get_or_init(|| peer_server.connections().clone());
         let parts = Parts {
             config,
             host,
@@ -122,6 +128,7 @@ impl Life {
                 return Err(error.into());
             }
         };
+        engine.stats().client_connections.get_or_init(|| client_server.connections().clone());
         let listeners = Some(listeners);
         Ok(Life {
             engine,
@@ -220,8 +227,7 @@ impl Life {
             for feature in &self.features {
                 feature.check().await?;
             }
-            self.standby
-                .set_reason("this member waits for a quorum, or catches up with it; start the other members");
+            self.standby.set_reason(WAITS_FOR_QUORUM);
             // The metrics ports would report readiness as soon as there is a leader.
             let awaits_root = task::root_user::is_pending(engine);
             let late_metrics = if awaits_root { std::mem::take(&mut metrics) } else { Vec::new() };
@@ -236,10 +242,10 @@ impl Life {
             self.failure.spawn_task(task::purge(engine.clone(), self.threads.snap.clone()));
             self.failure.spawn_task(task::flags::run(engine.clone()));
             if awaits_root {
-                self.standby.set_reason(
-                "this member waits for a quorum that enables authentication; start the other members, or read the leader's log",
-            );
-                task::root_user::run(engine).await;
+                tokio::select! {
+                    () = task::root_user::run(engine) => {}
+                    () = self.explain_wait(WAITS_FOR_ROOT) => {}
+                }
                 self.serve_metrics(&services, late_metrics);
             }
             let mut listeners = Some((clients, http));
@@ -257,6 +263,7 @@ impl Life {
             tokio::select! {
                 () = task::publish::run(engine.clone()) => {}
                 () = open_early => {}
+                () = self.explain_wait(WAITS_FOR_QUORUM) => {}
             }
             task::root_user::log_state(engine);
             let _ = tokio::time::timeout(CONNECT_TIME, self.wait_connected()).await;
@@ -332,6 +339,21 @@ impl Life {
             "listen-client-urls" = log::Value::list(&engine.config().listen_client_urls),
             "listen-metrics-urls" = log::Value::list(&engine.config().listen_metrics_urls)
         );
+    }
+
+    /// Keeps the reason of the standby current: it is `usual`, unless TLS with a peer fails. Never returns.
+    async fn explain_wait(&self, usual: &str) {
+        loop {
+            let failure = self.engine.peers().tls_failure().map(|(peer, reason)| {
+                let what = reason.describe("this member", &format!("member {peer}"));
+                format!(
+                    "this member waits for a quorum: TLS fails, because {what}. {}",
+                    Cause::PeerTls.advice()
+                )
+            });
+            self.standby.set_reason(failure.as_deref().unwrap_or(usual));
+            tokio::time::sleep(Duration::from_millis(500)).await;
+        }
     }
 
     fn serve_metrics(&self, services: &Services, metrics: Vec<BoundListener>) {

@@ -15,6 +15,7 @@ use grpc::http1::HttpHandler;
 use grpc::interim::Interim;
 use grpc::listener::Listener;
 use grpc::page::text_response;
+use grpc::refusals::Refusals;
 use grpc::response_body::{Body, StreamResponse};
 use grpc::security::Security;
 use grpc::server::{Intake, Server, Service, StreamHandler};
@@ -49,6 +50,7 @@ pub struct Standby {
     pending: Mutex<Vec<(String, oneshot::Sender<Intake>)>>,
     stop: watch::Sender<bool>,
     server: Option<Server>,
+    pub(crate) refusals: Arc<Refusals>,
     /// The listeners that it has bound for itself.
     own_listeners: Option<Listeners>,
 }
@@ -73,7 +75,8 @@ impl Standby {
         let share = (limits.connections_max / (all.len() + 1)).max(1);
         let limits = Limits { connections_max: share, ..limits };
         let (stop, stopping) = watch::channel(false);
-        let server = Server::start("standby", 1, limits, Arc::default(), stopping, |_| ())?;
+        let refusals = Arc::<Refusals>::default();
+        let server = Server::start("standby", 1, limits, refusals.clone(), stopping, |_| ())?;
         let reason = Arc::new(Mutex::new(Reason { text: OPENING.into(), awaits_bootstrap: false }));
 
         let mut pending = Vec::new();
@@ -93,7 +96,14 @@ impl Standby {
                 done.send_replace(true);
             }
         });
-        Ok(Standby { reason, pending: Mutex::new(pending), stop, server: Some(server), own_listeners: None })
+        Ok(Standby {
+            reason,
+            pending: Mutex::new(pending),
+            stop,
+            server: Some(server),
+            refusals,
+            own_listeners: None,
+        })
     }
 
     /// Sets why the member is not ready.

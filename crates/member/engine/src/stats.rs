@@ -12,6 +12,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use grpc::connections::ConnectionTracker;
 use grpc::refusals::{Limit, Refusals};
 use logging as log;
 use parking_lot::Mutex;
@@ -31,6 +32,10 @@ pub struct Stats {
     pub metrics: Metrics,
     /// How often clients have reached each limit.
     pub refusals: Arc<Refusals>,
+    /// The open connections of clients.
+    pub client_connections: OnceLock<Arc<ConnectionTracker>>,
+    /// The connections that peers have opened.
+    pub peer_connections: OnceLock<Arc<ConnectionTracker>>,
     /// Syncs of the WAL.
     pub wal_syncs: SyncTimer,
     /// Commits of the backend, each of which writes and syncs the bolt file.
@@ -66,9 +71,16 @@ pub struct Stats {
 impl Stats {
     /// Creates the metrics that exist before the first call. With `is_extensive`, RPCs also have histograms of durations.
     pub fn new(is_extensive: bool) -> Arc<Stats> {
+        Stats::continuing(Arc::default(), is_extensive)
+    }
+
+    /// Like [`Stats::new`], with what the member has refused during its start.
+    pub fn continuing(refusals: Arc<Refusals>, is_extensive: bool) -> Arc<Stats> {
         let stats = Stats {
             metrics: Metrics::default(),
-            refusals: Arc::default(),
+            refusals,
+            client_connections: OnceLock::new(),
+            peer_connections: OnceLock::new(),
             wal_syncs: SyncTimer::default(),
             backend_commits: SyncTimer::default(),
             backend_writes: SyncTimer::default(),

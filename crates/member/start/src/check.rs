@@ -26,7 +26,7 @@ pub async fn check(config: &Config) -> Result<(), Error> {
         if let Err(error) = root_user::check(config) {
             log::warning!(
                 "the root password cannot be used; a restored cluster would wait for it",
-                "error" = error
+                "error" = error.to_string()
             );
         }
         return Ok(());

@@ -118,7 +118,11 @@ pub async fn run_etcdutl(
 
     let beside = std::env::current_exe().ok().map(|own| own.with_file_name("etcdutl"));
     let program = beside.filter(|path| path.exists()).unwrap_or("etcdutl".into());
-    let run = move || Command::new(program).args(args).env("TMPDIR", temp_dir).stdin(Stdio::null()).output();
+    // The defaults of an operator's shell may name another backup.
+    let env = std::env::vars_os().filter(|(name, _)| !name.as_encoded_bytes().starts_with(b"ETCDUTL_"));
+    let mut command = Command::new(program);
+    command.args(args).env_clear().envs(env).env("TMPDIR", temp_dir).stdin(Stdio::null());
+    let run = move || command.output();
     let output = nonblocking::blocking::run(run).await.ok_or("no thread is available")?;
     let output = output.map_err(|error| format!("cannot run etcdutl: {error}; install it beside etcd"))?;
 

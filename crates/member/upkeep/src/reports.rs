@@ -73,14 +73,19 @@ async fn ask_each<F: Future<Output = Result<Answer, StartError>>>(
 ) -> Answers {
     let ask_at = &ask_at;
     let answers = addresses.into_iter().map(|urls| async move {
-        let mut problem = String::from("it has no usable peer URL");
+        let mut silence = Answer::Silent("it has no usable peer URL".into());
         for url in urls.clone() {
             match ask_at(url).await {
                 Ok(answer) => return (urls, answer),
-                Err(error) => problem = error.to_string(),
+                Err(error)
+                    if error.downcast_ref().and_then(engine::peer::client::Error::tls_reason).is_some() =>
+                {
+                    silence = Answer::TlsFailed(error.to_string());
+                }
+                Err(error) => silence = Answer::Silent(error.to_string()),
             }
         }
-        (urls, Answer::Silent(problem))
+        (urls, silence)
     });
     Answers(join_all(answers).await.into_iter().collect())
 }

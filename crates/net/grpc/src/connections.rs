@@ -5,8 +5,8 @@
 //! oldest of those that never made a request, otherwise the one that has been idle for longest.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 use super::dismissals::Dismissals;
-use super::listener::Remote;
+use super::listener::{Client, Remote};
 use super::memory::{Account, Budget, EARNED_PAUSE_MAX};
 use super::refusals::{self, Limit, Refusals};
 
@@ -88,6 +88,8 @@ struct OpenConnections {
 struct State {
     /// When the last request ended. Zero before the first request.
     idle_since_ms: AtomicU64,
+    /// The client, once its handshake is complete, and the time of that.
+    client: OnceLock<(Client, Instant)>,
     memory: Account,
     notice: AtomicU8,
     /// Waker of the connection task. It stays registered after a wake-up, so that the task registers it only once.
@@ -146,6 +148,7 @@ impl ConnectionTracker {
         let notice = if open.is_stopped { Notice::Shutdown } else { Notice::None };
         let state = Arc::new(State {
             idle_since_ms: AtomicU64::new(0),
+            client: OnceLock::new(),
             memory: self.memory.open_account(),
             notice: AtomicU8::new(notice as u8),
             task: Mutex::default(),
@@ -153,6 +156,13 @@ impl ConnectionTracker {
         let id = open.last_id;
         open.by_id.insert(id, state.clone());
         ConnectionHandle(Arc::new(Inner { state, id, tracker: self.clone(), _permit: permit }))
+    }
+
+    /// Returns the client and the age of each connection, the oldest first.
+    pub fn clients(&self) -> Vec<(Client, Duration)> {
+        let open = self.open.lock();
+        let known = open.by_id.values().filter_map(|state| state.client.get());
+        known.map(|(client, opened)| (client.clone(), opened.elapsed())).collect()
     }
 
     /// Asks all current and future connections to shut down.
@@ -278,6 +288,14 @@ impl ConnectionHandle {
             false => Poll::Pending,
         })
         .await;
+    }
+
+    pub(crate) fn set_client(&self, client: &Client) {
+        self.0.state.client.get_or_init(|| (client.clone(), Instant::now()));
+    }
+
+    pub(crate) fn refusals(&self) -> &Refusals {
+        &self.0.tracker.refusals
     }
 
     /// Returns the dismissals of all connections of the tracker.

@@ -11,6 +11,7 @@ mod dismissals;
 pub mod frame;
 pub mod gzip;
 mod h2;
+pub mod handshakes;
 mod header_blocks;
 pub mod http1;
 pub mod interim;

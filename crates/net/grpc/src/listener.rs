@@ -256,6 +256,8 @@ pub struct Client {
     pub uses_gateway: bool,
     /// The memory of the connection.
     pub memory: crate::memory::Account,
+    /// The user who has most recently begun to use the connection, or empty.
+    pub user: Arc<parking_lot::Mutex<String>>,
 }
 
 impl Remote {

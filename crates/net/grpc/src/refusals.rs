@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
+use crate::handshakes::Handshakes;
 use crate::listener::Remote;
 
 /// Each limit logs at most one line in this time.
@@ -37,9 +38,15 @@ limits! {
     STREAMS = "streams" "too many streams are open; put several watches on one stream, or raise --max-concurrent-streams and the memory limit";
 }
 
-/// How often each limit of a server was reached.
+/// How often each limit of a server was reached, and which handshakes have failed.
 #[derive(Default)]
-pub struct Refusals(Mutex<BTreeMap<&'static str, Tally>>);
+pub struct Refusals {
+    tallies: Mutex<BTreeMap<&'static str, Tally>>,
+    /// Failed handshakes on the ports for clients and metrics.
+    pub client_handshakes: Handshakes,
+    /// Failed handshakes with peers, in both directions.
+    pub peer_handshakes: Handshakes,
+}
 
 #[derive(Default)]
 struct Tally {
@@ -51,7 +58,7 @@ impl Refusals {
     /// Counts a refusal or a closure, and logs it unless the limit was logged recently.
     #[cold]
     pub fn add(&self, limit: Limit, remote: Option<Remote>) {
-        let mut all = self.0.lock();
+        let mut all = self.tallies.lock();
         let tally = all.entry(limit.name).or_default();
         tally.count += 1;
         if tally.logged_at.is_some_and(|at| at.elapsed() < LOG_INTERVAL) {
@@ -69,6 +76,6 @@ impl Refusals {
 
     /// Returns the name and the count of each limit that was reached.
     pub fn counts(&self) -> Vec<(&'static str, u64)> {
-        self.0.lock().iter().map(|(name, tally)| (*name, tally.count)).collect()
+        self.tallies.lock().iter().map(|(name, tally)| (*name, tally.count)).collect()
     }
 }

@@ -1,11 +1,13 @@
 //! TLS on listeners, and the log lines of rejected and revoked connections.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use tls::{Acceptor, ClientCertificate, Event, Rejected, Role};
 
+use super::handshakes;
 use super::listener::{Remote, Socket};
+use super::refusals::Refusals;
 use logging as log;
 
 /// The first byte of a TLS connection: a handshake record.
@@ -23,13 +25,14 @@ pub enum Security {
 }
 
 impl Security {
-    /// Performs the TLS handshake if necessary. Returns `None` if the connection was rejected, which is logged, or if
-    /// the client sent nothing within `timeout`.
+    /// Performs the TLS handshake if necessary. Returns `None` if the connection was rejected, which is logged and
+    /// counted, or if the client sent nothing within `timeout`.
     pub async fn accept(
         &self,
         socket: Socket,
         remote: Remote,
         timeout: Duration,
+        refusals: &Refusals,
     ) -> Option<(Socket, Option<ClientCertificate>)> {
         let (acceptor, role) = match self {
             Security::Plain => return Some((socket, None)),
@@ -46,6 +49,15 @@ impl Security {
         match Box::pin(acceptor.accept(tls::LongReads::new(socket), remote.address())).await {
             Ok((stream, certificate)) => Some((Socket::Tls(Box::new(stream)), certificate)),
             Err(rejected) => {
+                if let Some(reason) = handshakes::reason(&rejected.kind) {
+                    let failed = if role == Role::Peer {
+                        &refusals.peer_handshakes
+                    } else {
+                        &refusals.client_handshakes
+                    };
+                    let host = remote.ip().map_or_else(|| "local".into(), |ip| ip.to_string());
+                    failed.add(host, reason, &rejected.error, Instant::now());
+                }
                 log_rejection(role, remote, rejected);
                 None
             }
@@ -69,13 +81,22 @@ fn log_rejection(role: Role, remote: Remote, rejected: Rejected) {
     let lists = [("ip-addresses", rejected.ip_addresses), ("dns-names", rejected.dns_names)];
     let lists = lists.into_iter().filter_map(|(name, list)| Some((name.into(), log::Value::from(list?))));
     line.fields.extend(lists);
+    line.fields.extend(rejected.files.map(|files| ("files".into(), files.into())));
     line.fields.push(("error".into(), rejected.error.into()));
     log::write(&line);
 }
 
-/// Logs what a change of a revocation list or a CA file has caused.
+/// Logs what a change of a certificate, a revocation list or a CA file has caused.
 pub fn log_tls_event(event: Event<'_>) {
     match event {
+        Event::Reloaded { path, certificate } => log::info!(
+            "reloaded certificate",
+            "path" = path,
+            "serial" = &certificate.serial,
+            "not-after" = golang::timestamp(
+                UNIX_EPOCH + Duration::from_secs(certificate.not_after.max(0).unsigned_abs())
+            )
+        ),
         Event::Untrusted { path, remote, error } => log::warning!(
             "closed connection because its CA is no longer trusted",
             "remote-addr" = remote,

@@ -139,6 +139,11 @@ impl Server {
         &self.loops[0].runtime
     }
 
+    /// Returns the registry of the open connections.
+    pub fn connections(&self) -> &Arc<ConnectionTracker> {
+        &self.tracker
+    }
+
     /// Starts to accept connections on `listener`. Must be called inside a runtime.
     pub fn listen(&self, listener: Listener, service: Service) {
         self.accept(listener, service, None);
@@ -277,7 +282,7 @@ async fn serve_connection(
 ) {
     let local = socket.local_address();
     let opened = tokio::select! {
-        opened = service.security.accept(socket, remote, limits.protocol_timeout) => opened,
+        opened = service.security.accept(socket, remote, limits.protocol_timeout, handle.refusals()) => opened,
         () = handle.close_requested() => return,
     };
     let Some((mut socket, certificate)) = opened else { return };
@@ -295,7 +300,9 @@ async fn serve_connection(
         certificate: certificate.map(Arc::new),
         uses_gateway: false,
         memory: handle.memory().clone(),
+        user: Arc::default(),
     };
+    handle.set_client(&client);
     match (protocol, http2) {
         (Ok(Protocol::Http2), Some(_)) if handle.dismissals().take(remote) => {}
         (Ok(Protocol::Http2), Some(handler)) => {
@@ -434,6 +441,7 @@ mod tests {
             is_encrypted: false,
             certificate: None,
             uses_gateway: false,
+            user: Arc::default(),
             memory: handle.memory().clone(),
         };
         (client, http1::serve((socket, BytesMut::new()), description, handler, LIMITS, handle))

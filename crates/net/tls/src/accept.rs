@@ -22,13 +22,14 @@ use crate::ca_file::CaFile;
 use crate::certificate::{Names, parse};
 use crate::client_hello::Hello;
 use crate::files::{Reloadable, reloadable};
+use crate::inventory::Reloads;
 use crate::recheck::{Recheck, Registration};
 use crate::server_name::{self, Restoring};
 use crate::stream::Revocable;
 use crate::text::{error_text, redact_pkcs11_pin, tls_text};
 use crate::trust::{Trust, Usage};
 use crate::verify::Verifier;
-use crate::{Error, Files, Protocols, address, client_hello, pem};
+use crate::{Error, ErrorKind, Files, Protocols, address, client_hello, pem};
 
 /// An accepted TLS connection.
 pub type ServerStream<S> = Revocable<TlsStream<S>>;
@@ -73,6 +74,12 @@ pub struct ClientCertificate {
     pub common_name: String,
     /// Serial number in hexadecimal digits.
     pub serial: String,
+    /// Common name of the issuer.
+    pub issuer: String,
+    /// Identifier of the issuer's key in hexadecimal digits, or empty.
+    pub issuer_key_id: String,
+    /// Expiry in seconds since 1970.
+    pub not_after: i64,
 }
 
 /// A rejected connection, with the fields that etcd logs.
@@ -86,6 +93,10 @@ pub struct Rejected {
     pub dns_names: Option<Vec<String>>,
     /// The reason.
     pub error: String,
+    /// The kind of the reason.
+    pub kind: ErrorKind,
+    /// The files of this side that cannot be used.
+    pub files: Option<String>,
     /// The client closed the connection before the handshake completed, as health checks of load balancers do. This
     /// should only be logged at debug level.
     pub is_silent: bool,
@@ -149,7 +160,8 @@ impl Acceptor {
         let cas = CaFile::new(&files.trusted_ca_file, allowed, provider.clone());
         let load = {
             let (files, cas) = (files.clone(), cas.clone());
-            move || Credentials::load(&files, &cas).map(Arc::new)
+            let reloads = Reloads::default();
+            move || Credentials::load(&files, &cas).map(Arc::new).inspect(|_| reloads.note(&files.cert_file))
         };
         let acceptor = Acceptor {
             role,
@@ -196,13 +208,16 @@ impl Acceptor {
             Ok((stream, trust)) => {
                 let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
                 let checked = self.check_certificate(chain, trust, remote, &mut rejected).await;
+                let checked = checked.map_err(|text| Error::of(ErrorKind::Disallowed, text));
                 checked.map(|(certificate, registration)| (Revocable::new(stream, registration), certificate))
             }
             Err(error) => Err(error),
         };
         result.map_err(|error| {
-            rejected.is_silent = error == "EOF";
-            rejected.error = error;
+            rejected.error = error.to_string();
+            rejected.is_silent = rejected.error == "EOF";
+            rejected.kind = error.kind().clone();
+            rejected.files = error.files().map(String::from);
             rejected
         })
     }
@@ -213,12 +228,12 @@ impl Acceptor {
         mut socket: S,
         remote: Option<SocketAddr>,
         rejected: &mut Rejected,
-    ) -> Result<(TlsStream<S>, Option<Arc<Trust>>), String> {
+    ) -> Result<(TlsStream<S>, Option<Arc<Trust>>), Error> {
         let start = Instant::now();
+        let timed_out = || Error::of(ErrorKind::Abandoned, timeout_error(remote));
         let (hello_timeout, timeout) = self.role.timeouts();
         let hello = timeout_at(start + hello_timeout, read_client_hello(&mut socket)).await;
-        let ReceivedHello { accepted, received, masked } =
-            hello.unwrap_or_else(|_| Err(timeout_error(remote)))?;
+        let ReceivedHello { accepted, received, masked } = hello.unwrap_or_else(|_| Err(timed_out()))?;
         rejected.server_name = match &masked {
             Some(hello) => hello.server_name.clone(),
             None => accepted.client_hello().server_name().unwrap_or_default().to_owned(),
@@ -229,22 +244,22 @@ impl Acceptor {
                 let _ =
                     timeout_at(start + timeout, socket.write_all(&alert(AlertDescription::InternalError)))
                         .await;
-                return Err(error.to_string());
+                return Err(error);
             }
         };
         let verifier = credentials.trust.clone().map(|trust| Arc::new(Verifier::new(trust, String::new())));
         let config = self.config(&accepted.client_hello(), masked.as_ref(), &credentials, verifier.clone());
         let config = config.map_err(|error| tls_text(&error))?;
         let handshake = StartHandshake::from_parts(accepted, socket).into_stream(config);
-        let result = timeout_at(start + timeout, handshake).await.map_err(|_| timeout_error(remote))?;
+        let result = timeout_at(start + timeout, handshake).await.map_err(|_| timed_out())?;
         let stream = result.map_err(|error| {
             if let Some(refusal) = verifier.and_then(|verifier| verifier.take_refusal()) {
                 refusal.names.iter().for_each(|names| rejected.set_names(names));
-                return refusal.error.to_string();
+                return refusal.error;
             }
             let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
             let text = inner.and_then(|inner| client_hello::describe(inner, &received));
-            text.unwrap_or_else(|| error_text(&error))
+            text.map_or_else(|| Error::from(&error), Error::new)
         })?;
         // rustls does not verify the certificate of a resumed session again. The certificate or its CA may have expired
         // since.
@@ -254,7 +269,7 @@ impl Acceptor {
                 (&credentials.trust, connection.peer_certificates())
         {
             let checked = trust.check(leaf, chain, None, Usage::Client, UnixTime::now());
-            checked.map_err(|refusal| refusal.error.to_string())?;
+            checked.map_err(|refusal| refusal.error)?;
         }
         Ok((stream, credentials.trust.clone()))
     }
@@ -284,8 +299,7 @@ impl Acceptor {
             registration =
                 Some(recheck.admit(chain, trust, remote).await.map_err(|error| error.to_string())?);
         }
-        let serial = data_encoding::HEXLOWER.encode(&parsed.tbs_certificate.serial.to_bytes_be());
-        Ok((Some(ClientCertificate { common_name: names.common_name, serial }), registration))
+        Ok((Some(ClientCertificate::new(&parsed)), registration))
     }
 
     fn config(
@@ -352,17 +366,17 @@ struct ReceivedHello {
 
 async fn read_client_hello<S: AsyncRead + AsyncWrite + Unpin>(
     socket: &mut S,
-) -> Result<ReceivedHello, String> {
+) -> Result<ReceivedHello, Error> {
     let mut acceptor = rustls::server::Acceptor::default();
     let mut received = Vec::new();
     loop {
         let start = received.len();
         received.reserve(HELLO_CHUNK);
-        if socket.read_buf(&mut received).await.map_err(|error| error_text(&error))? == 0 {
-            return Err("EOF".into());
+        if socket.read_buf(&mut received).await.map_err(|error| Error::from(&error))? == 0 {
+            return Err(Error::of(ErrorKind::Abandoned, "EOF"));
         }
         if !looks_like_tls(&received) {
-            return Err("tls: first record does not look like a TLS handshake".into());
+            return Err(Error::of(ErrorKind::NotTls, "tls: first record does not look like a TLS handshake"));
         }
         feed(&mut acceptor, &received[start..])?;
         let (mut result, mut masked) = (acceptor.accept(), None);
@@ -376,17 +390,17 @@ async fn read_client_hello<S: AsyncRead + AsyncWrite + Unpin>(
         }
         match result {
             Ok(Some(accepted)) => return Ok(ReceivedHello { accepted, received, masked }),
-            Ok(None) if masked.is_some() => return Err("tls: invalid client hello".into()),
+            Ok(None) if masked.is_some() => return Err(Error::new("tls: invalid client hello")),
             Ok(None) => {}
             Err((error, mut reply)) => {
                 if let Some(text) = client_hello::describe_old_client(&received) {
                     let _ = socket.write_all(&alert(AlertDescription::ProtocolVersion)).await;
-                    return Err(text);
+                    return Err(Error::new(text));
                 }
                 let mut record = Vec::new();
                 let _ = reply.write_all(&mut record);
                 let _ = socket.write_all(&record).await;
-                return Err(tls_text(&error));
+                return Err(Error::new(tls_text(&error)));
             }
         }
     }

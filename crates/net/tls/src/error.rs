@@ -10,17 +10,15 @@ use crate::{Alert, error_text};
 pub struct Error {
     kind: ErrorKind,
     text: String,
+    files: Option<Box<str>>,
 }
 
 /// The errors that callers distinguish.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the names of the fields say enough")]
 pub enum ErrorKind {
     /// A file cannot be read.
-    File {
-        path: String,
-        kind: io::ErrorKind,
-    },
+    File { path: String, kind: io::ErrorKind },
     /// A certificate or its key is not configured.
     IncompletePair,
     /// A file has no PEM block.
@@ -30,12 +28,18 @@ pub enum ErrorKind {
     /// The cipher suites lack those that HTTP/2 requires.
     NoSuiteForHttp2,
     /// The certificate of the other side is invalid. `reason` is the text of Go's `x509`.
-    Unverified {
-        defect: Defect,
-        reason: String,
-    },
+    Unverified { defect: Defect, reason: String },
     /// The other side has refused the session.
     Alert(Alert),
+    /// The client has presented no certificate.
+    NoCertificate,
+    /// The certificate of the other side is malformed, revoked or not allowed.
+    Disallowed,
+    /// The other side does not use TLS.
+    NotTls,
+    /// The connection has ended or stalled before the handshake could fail for another reason.
+    Abandoned,
+    #[default]
     Other,
 }
 
@@ -65,7 +69,16 @@ impl Error {
 
     /// Creates an error of this kind.
     pub fn of(kind: ErrorKind, text: impl Into<String>) -> Error {
-        Error { kind, text: text.into() }
+        Error { kind, text: text.into(), files: None }
+    }
+
+    pub(crate) fn in_files(self, files: String) -> Error {
+        Error { files: Some(files.into()), ..self }
+    }
+
+    /// Names the files that the error is about, if Go's text does not.
+    pub fn files(&self) -> Option<&str> {
+        self.files.as_deref()
     }
 
     /// Returns what has gone wrong.
@@ -88,7 +101,12 @@ impl From<&io::Error> for Error {
             Some(rustls::Error::InvalidCertificate(reason)) => {
                 ErrorKind::Unverified { defect: Defect::Other, reason: format!("x509: {reason}") }
             }
-            _ => ErrorKind::Other,
+            Some(rustls::Error::NoCertificatesPresented) => ErrorKind::NoCertificate,
+            Some(rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType)) => {
+                ErrorKind::NotTls
+            }
+            Some(_) => ErrorKind::Other,
+            None => ErrorKind::Abandoned,
         };
         Error::of(kind, error_text(error))
     }

@@ -2,7 +2,7 @@
 
 use std::sync::OnceLock;
 
-use crate::Error;
+use crate::{ClientCertificate, Error};
 
 /// What a change of the file at `path` has caused.
 #[derive(Clone, Copy, Debug)]
@@ -14,6 +14,8 @@ pub enum Event<'a> {
     Untrusted { path: &'a str, remote: &'a str, error: &'a Error },
     /// The revocation list cannot be read. Open connections continue, and new ones are refused.
     UnreadableList { path: &'a str, error: &'a Error },
+    /// New connections get another certificate.
+    Reloaded { path: &'a str, certificate: &'a ClientCertificate },
     /// The first read of the CA file has skipped a damaged block.
     SkippedCa { path: &'a str },
     /// The CA file cannot be read in full. Its previous contents still apply.

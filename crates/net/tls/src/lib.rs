@@ -23,6 +23,7 @@ mod files;
 #[doc(hidden)]
 pub mod fuzz;
 mod generate;
+mod inventory;
 mod long_reads;
 mod p521;
 mod pem;
@@ -48,6 +49,7 @@ pub use event::{Event, report_events};
 pub use expiry::{Expiry, certificate_expiries, server_expiry};
 pub use files::{ClientFiles, Files};
 pub use generate::{SelfSignedCert, generate_self_signed};
+pub use inventory::{first_certificate, key_ids};
 pub use long_reads::LongReads;
 pub use revocation::check_revocation_list;
 pub use rustls::AlertDescription as Alert;

@@ -47,14 +47,15 @@ pub(crate) fn key_pair(cert_file: &str, key_file: &str) -> Result<Arc<CertifiedK
         return Ok(Arc::new(CertifiedKey::new(chain, key)));
     }
     let (cert_pem, key_pem) = (files::read(cert_file)?, files::read(key_file)?);
-    let chain = chain(&valid_blocks(&cert_pem))?;
+    let chain = chain(&valid_blocks(&cert_pem))
+        .map_err(|error| error.in_files(format!("the certificate {cert_file}")))?;
     let key = private_key(valid_blocks(&key_pem), &chain[0], key_file).map_err(|error| {
         // PKCS #8 has the word in the label of the block, and the older forms have it in a header.
         match String::from_utf8_lossy(&key_pem).contains("ENCRYPTED") {
             true => Error::new(format!(
                 "{error}; the key in {key_file} is encrypted, so decrypt it with 'openssl pkey -in FILE -out NEW-FILE'"
             )),
-            false => error,
+            false => error.in_files(format!("the key {key_file} of the certificate {cert_file}")),
         }
     })?;
     Ok(Arc::new(CertifiedKey::new(chain, key)))

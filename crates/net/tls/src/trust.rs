@@ -114,7 +114,7 @@ pub(crate) struct Refusal {
 impl Refusal {
     /// Returns a refusal with the alert "bad certificate".
     fn bad_certificate(text: String) -> Refusal {
-        Refusal { error: Error::new(text), names: None }
+        Refusal { error: Error::of(ErrorKind::Disallowed, text), names: None }
     }
 
     /// Returns the error from which rustls chooses its alert.

@@ -187,6 +187,9 @@ impl Parsed {
         let is_cause = |correction: &&Correction| {
             let mut corrected =
                 Parsed { draft: written.clone(), given: self.given.clone(), ..Parsed::default() };
+            if let flags::Field::Pairs(pairs) = correction.flag.field {
+                pairs(&mut corrected.draft).clear();
+            }
             let _ = assign::assign(&mut corrected.draft, correction.flag, &correction.value);
             let left = check::validate(&mut corrected, from_file).err().unwrap_or_default();
             left.iter().all(|other| other.text != problem.text)

@@ -28,6 +28,7 @@ fn single_member_shows_its_state_on_client_and_metrics_listeners() {
         let (database, syncs) = (page["database"].take(), page["syncs"].take());
         let expected = json!({
             "health": "true", "reason": "", "member_id": id, "role": "leader", "leader_id": id,
+            "release": env!("CARGO_PKG_VERSION"),
             "raft": {"committed_index": index, "applied_index": index, "lag_entries": 0},
             "peers": [], "alarms": [], "database": null, "syncs": null, "certificates": [],
             "data": {"state": "unknown", "compared_index": null, "checksummed_percent": 100.0},

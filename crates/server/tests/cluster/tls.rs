@@ -5,10 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use serde_json::Value;
+
 use crate::harness::cluster::Cluster;
 use crate::harness::load::Load;
 use crate::harness::pki::{Identity, TestCa, Usage};
 use crate::harness::replace::replace_all;
+use crate::harness::server::eventually;
 use crate::harness::{CommandOutput, balsa, etcdctl, go_etcd, run};
 
 /// Returns the flags for TLS with client certificates between members.
@@ -284,4 +287,55 @@ fn cluster_of_configuration_files_serves_clients_with_certificates() {
         cluster.wait_log(0, line);
     }
     assert!(!cluster.members[0].data_dir.join("fixtures").exists());
+}
+
+fn text(output: CommandOutput) -> String {
+    String::from_utf8(output.out).expect("text")
+}
+
+#[test]
+#[ignore = "external: openssl"]
+fn status_and_clients_show_who_is_connected_and_who_is_locked_out() {
+    let (mut cluster, authority, _) = tls_cluster(&balsa());
+    start(&mut cluster);
+    let admin = authority.issue("admin", Usage::Both);
+    let as_admin = |args: &[&str]| ctl(&cluster, &authority, Some(&admin), args);
+    let json =
+        |command| serde_json::from_slice::<Value>(&as_admin(&[command, "-w", "json"]).out).expect("JSON");
+
+    let member = &json("status")["members"][0];
+    assert_eq!(member["release"], concat!("Balsa ", env!("CARGO_PKG_VERSION")));
+    assert!(member["clients"].is_u64() && member["certificate_days_left"].is_i64(), "{member}");
+    assert_eq!(json("diagnostic")["members"][0]["release"], member["release"]);
+    let peer = &json("clients")["members"][0]["peers"]["open"][0];
+    assert_eq!([&peer["user"], &peer["certificate"]["issuer"]], ["member", "authority"]);
+
+    // A TCP health check is no failed handshake.
+    drop(std::net::TcpStream::connect(&cluster.endpoints()[0]).expect("a connection"));
+    assert!(text(as_admin(&["clients"])).contains("No handshake has failed"));
+
+    let other = TestCa::new(cluster.dir.path(), "other");
+    eventually("the failures last", || {
+        assert_ne!(ctl(&cluster, &other, Some(&admin), &["get", "a"]).code, Some(0));
+        text(as_admin(&["status"])).contains("the client refuses the certificate of the member")
+    });
+    let listed = text(as_admin(&["clients"]));
+    assert!(listed.contains("127.0.0.1") && listed.contains("unknown certificate authority"), "{listed}");
+}
+
+#[test]
+#[ignore = "external: openssl"]
+fn peer_certificate_that_is_only_for_servers_is_the_cause_of_the_wait() {
+    let (mut cluster, authority, _) = tls_cluster(&balsa());
+    let wrong = authority.issue("wrong", Usage::Server);
+    for node in &mut cluster.members {
+        node.tls_flags = peer_flags(&authority, &wrong);
+    }
+    (0..3).for_each(|at| cluster.spawn(at));
+
+    let status = || run(&etcdctl(), &["--endpoints", &cluster.endpoints().join(","), "status"], "");
+    eventually("the cause is named", || text(status()).contains("refuses the certificate of"));
+    let output = status();
+    assert_eq!(output.code, Some(1));
+    assert!(!text(output).contains("start the other members"));
 }

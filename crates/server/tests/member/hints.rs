@@ -78,6 +78,8 @@ fn what_a_file_or_a_shell_has_left_in_a_value_is_the_cause() {
         ),
         ("LISTEN_METRICS_URLS", "http://$IP:2381".into(), "a variable", "in place of $IP"),
         ("AUDIT_LOG", "'/logs/a'".into(), "quotes", "/logs/a"),
+        ("PREFIX_QUOTA", "\"a/=1GiB\"".into(), "quotes", "a/=1GiB"),
+        ("ROOT_PASSWORD_FILE", "/pw\r".into(), "a carriage return", "/pw"),
         ("NAME", "a\r".into(), "a carriage return", "a"),
         ("NAME", "a# first".into(), "a comment", "a"),
         ("INITIAL_CLUSTER", format!("${{ETCD_NAME}}={peer}"), "a variable", "in place of ${ETCD_NAME}"),

@@ -253,6 +253,15 @@ groups:
           summary: "{{ $labels.job }}: {{ $labels.file }} of {{ $labels.instance }} has less than 2 days left."
           description: Replace the file now. New connections fail once the certificate has expired.
 
+      # A program that is locked out tries again at least every two minutes. A mistyped command does not last.
+      - alert: EtcdHandshakesFailing
+        expr: sum by (job, side) (increase(balsa_failed_handshakes_total[5m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: TLS handshakes with a {{ $labels.side }} keep failing."
+          description: Run `etcdctl clients` for the address and the error. After a change of the CA, restart kube-apiserver.
+
       - alert: EtcdAuditLogFailing
         expr: |
           increase(balsa_audit_write_failures_total[10m]) > 0

@@ -42,6 +42,9 @@ impl Waiter {
             }
             Some(Answer::Report(report)) => Ok(report),
             Some(Answer::Silent(reason)) => Err(reason.clone()),
+            Some(Answer::TlsFailed(error)) => {
+                Err(format!("TLS with it fails, so correct the peer certificates or the CA files: {error}"))
+            }
             Some(Answer::Unsupported) | None => Err("it gives no report".to_owned()),
         };
 

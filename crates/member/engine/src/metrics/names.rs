@@ -15,6 +15,10 @@ crate::define_metrics! {
         "The total number of requests refused because the audit log could not be written (--audit-log-mode=blocking).";
     balsa_audit_write_failures_total: Counter = "counter" Counter::default(),
         "The total number of failures to write the audit log; retries are not counted.";
+    balsa_build_info: Family<Gauge> = "gauge" Family::new(&["version"], Gauge::default),
+        "1, with the release of Balsa as the label.";
+    balsa_failed_handshakes_total: Family<Counter> = "counter" Family::new(&["reason", "side"], Counter::default),
+        "The total number of TLS handshakes with clients and with peers that have failed, by reason.";
     balsa_limit_reached_total: Family<Counter> = "counter" Family::new(&["limit"], Counter::default),
         "The total number of requests refused and connections closed, by the limit that they reached.";
     balsa_log_dropped_lines_total: Gauge = "counter" Gauge::default(),

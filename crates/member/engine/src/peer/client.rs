@@ -38,6 +38,18 @@ pub enum Error {
 }
 
 impl Error {
+    /// Returns why the TLS handshake has failed, if it has. With TLS 1.3, the first read reports a refused certificate.
+    pub fn tls_reason(&self) -> Option<usage::connections::Reason> {
+        match self {
+            Error::Tls(error) => grpc::handshakes::reason(error.kind()),
+            Error::Http(error) => {
+                let cause = std::error::Error::source(error)?.downcast_ref::<std::io::Error>()?;
+                grpc::handshakes::reason(tls::Error::from(cause).kind())
+            }
+            _ => None,
+        }
+    }
+
     /// Returns whether the time of the request has passed, or the kernel has given up retransmitting it.
     pub fn is_timeout(&self) -> bool {
         let Error::Http(error) = self else { return matches!(self, Error::Timeout) };

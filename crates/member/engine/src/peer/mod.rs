@@ -183,6 +183,12 @@ impl Peers {
         &self.0.deps.dialer
     }
 
+    /// Returns a member with which TLS fails, and the reason.
+    pub fn tls_failure(&self) -> Option<(MemberId, usage::connections::Reason)> {
+        let members = self.0.deps.store.members();
+        members.list.keys().map(|id| MemberId(*id)).find_map(|id| Some((id, self.get(id)?.tls_failure()?)))
+    }
+
     fn metrics(&self) -> &Metrics {
         &self.0.deps.stats.metrics
     }

@@ -10,7 +10,9 @@ use parking_lot::Mutex;
 use raft::{MemberId, Message};
 use tokio::sync::Notify;
 
-use super::client::Host;
+use usage::connections::Reason;
+
+use super::client::{self, Host};
 use super::{Peers, pipeline, probe, stream_reader};
 use crate::metrics::Counter;
 use crate::stats::Stats;
@@ -74,6 +76,8 @@ pub struct Peer {
     pub(super) link_check: tokio::sync::Mutex<()>,
     /// How many snapshots for the member have failed in a row, and when the last one did.
     pub(super) failed_snapshots: Mutex<Option<(u32, Instant)>>,
+    /// Why the last attempt to open a stream has failed, if TLS is the cause.
+    tls_failure: Mutex<Option<Reason>>,
     tasks: Mutex<Vec<tokio::task::AbortHandle>>,
     /// Counts bytes sent to the member.
     pub sent_bytes: Arc<Counter>,
@@ -98,6 +102,7 @@ impl Peer {
             lanes: Default::default(),
             link_check: tokio::sync::Mutex::default(),
             failed_snapshots: Mutex::default(),
+            tls_failure: Mutex::default(),
             tasks: Mutex::default(),
             sent_bytes: peers.metrics().etcd_network_peer_sent_bytes_total.with(&[&remote_id]),
             received_bytes: peers.metrics().etcd_network_peer_received_bytes_total.with(&[&remote_id]),
@@ -144,6 +149,29 @@ impl Peer {
     /// Returns `refused`, `unreachable`, `certificate` or `rejected` if there is no stream from the member.
     pub fn problem(&self) -> Option<&'static str> {
         self.link.lock().contact.problem().map(Problem::name)
+    }
+
+    /// Returns why this member cannot connect to the peer, if TLS is the cause.
+    pub fn tls_failure(&self) -> Option<Reason> {
+        *self.tls_failure.lock()
+    }
+
+    /// Records the result of an attempt to open a stream.
+    pub(super) fn dialed(&self, url: &str, error: Option<&client::Error>) {
+        match (error, error.and_then(client::Error::tls_reason)) {
+            (Some(error), Some(reason)) => {
+                *self.tls_failure.lock() = Some(reason);
+                self.stats.refusals.peer_handshakes.add(
+                    url.into(),
+                    reason,
+                    &error.to_string(),
+                    Instant::now(),
+                );
+            }
+            // A peer that refuses a certificate may reset the connection before its alert is read.
+            (Some(client::Error::Http(_) | client::Error::Tls(_)), None) => {}
+            _ => *self.tls_failure.lock() = None,
+        }
     }
 
     /// Returns the URL in use.

@@ -48,7 +48,7 @@ impl Error {
             {
                 Problem::Refused
             }
-            _ if ["tls:", "x509:"].iter().any(|word| self.to_string().contains(word)) => Problem::Certificate,
+            Error::Client(error) if error.tls_reason().is_some() => Problem::Certificate,
             // A member that waits without data is no more use than one that is down.
             Error::Status(StatusCode::SERVICE_UNAVAILABLE) => Problem::Unreachable,
             Error::Refused(_)
@@ -71,7 +71,9 @@ pub(super) async fn run(peers: Peers, peer: Arc<Peer>, kind: Kind) {
     );
     loop {
         let url = peer.url();
-        let error = match dial(&peers, &peer, kind, &url).await {
+        let dialed = dial(&peers, &peer, kind, &url).await;
+        peer.dialed(&url, if let Err(Error::Client(error)) = &dialed { Some(error) } else { None });
+        let error = match dialed {
             Ok(body) => {
                 log_stream(kind, local, remote, None);
                 let error = read(&peers, &peer, kind, body).await;

@@ -6,7 +6,7 @@ use node::{Ailment, DiskLimits};
 
 use super::Stats;
 
-/// The kind of a fault. The last four concern one peer.
+/// The kind of a fault. The last five concern one peer.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Cause {
     SlowDisk,
@@ -17,12 +17,13 @@ pub enum Cause {
     LostAppends,
     MissingEntries,
     SilentPeer,
+    PeerTls,
     LossyLink,
     LaggingPeer,
 }
 
 impl Cause {
-    pub const ALL: [Cause; 10] = [
+    pub const ALL: [Cause; 11] = [
         Cause::SlowDisk,
         Cause::HungDisk,
         Cause::SlowApply,
@@ -31,6 +32,7 @@ impl Cause {
         Cause::LostAppends,
         Cause::MissingEntries,
         Cause::SilentPeer,
+        Cause::PeerTls,
         Cause::LossyLink,
         Cause::LaggingPeer,
     ];
@@ -54,6 +56,7 @@ impl Cause {
             Cause::LostAppends => ("lost_appends", "heartbeats reached other members, but entries did not"),
             Cause::MissingEntries => ("missing_entries", "entries from the leader do not arrive"),
             Cause::SilentPeer => ("silent_peer", "nothing arrives from a peer"),
+            Cause::PeerTls => ("peer_tls", "TLS with a peer fails"),
             Cause::LossyLink => ("lossy_link", "the link to a peer is slow or loses packets"),
             Cause::LaggingPeer => ("lagging_peer", "a follower lags behind"),
         }
@@ -84,6 +87,10 @@ impl Cause {
                 "If the log shows a mismatch of cluster IDs, the two are in different clusters. Compare --initial-cluster-token \
                  and --initial-cluster of their first starts; 'etcdctl diagnostic' says how to join them. Otherwise check \
                  that the peer runs, and that nothing blocks its peer URL."
+            }
+            Cause::PeerTls => {
+                "The logs of both members have the error. Each needs a current peer certificate for its address, for both \
+                 server and client use, from a CA in the other's --peer-trusted-ca-file. New files need no restart."
             }
             Cause::LossyLink => "Check the network between the two members, and the load of their machines.",
             Cause::LaggingPeer => {

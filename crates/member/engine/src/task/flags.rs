@@ -20,10 +20,32 @@ pub fn has_other_peer_urls(engine: &Engine) -> bool {
         && members.list.get(&engine.id()).is_some_and(|own| !bootstrap::same_urls(&own.peer_urls, advertised))
 }
 
+/// Returns whether this is the only member, although its flags list several.
+async fn is_unexpectedly_alone(engine: &Engine) -> bool {
+    let config = engine.config();
+    let lists_others = config.initial_members().is_ok_and(|listed| listed.len() > 1);
+    if !lists_others || config.force_new_cluster || !config.members_file.is_empty() {
+        return false;
+    }
+    // A first start applies its members one by one, but elects no leader before it has all.
+    let is_alone = || engine.store().members().list.keys().eq([&engine.id()]);
+    while is_alone() && !engine.leadership().has_leader() && !engine.is_stopping() {
+        tokio::time::sleep(INTERVAL).await;
+    }
+    is_alone() && engine.leadership().is_leader()
+}
+
 /// Runs while a flag needs it.
 pub async fn run(engine: Arc<Engine>) {
     let config = engine.config();
-    if has_other_peer_urls(&engine) && !config.update_peer_urls {
+    if is_unexpectedly_alone(&engine).await {
+        log::warning!(
+            "this member is a cluster of one, and ignores --initial-cluster because it has data. To join the listed members, \
+             stop it and move its data directory away, which gives up its keys. If they were removed, take them out of the flag",
+            "initial-cluster" = &config.initial_cluster,
+            "data-dir" = &config.data_dir
+        );
+    } else if has_other_peer_urls(&engine) && !config.update_peer_urls {
         log::warning!(
             "the cluster has other peer URLs for this member; if its address has changed, start all members with \
              --update-peer-urls, or run 'etcdctl member update' while there is a quorum",

@@ -13,6 +13,7 @@ use settings::Config;
 use store::AuthState;
 use store::auth::ROOT;
 
+use crate::end::StartError;
 use crate::handle::{AuthInfo, Engine, Field};
 use crate::status::{self, Status};
 
@@ -30,7 +31,7 @@ enum Step {
 }
 
 /// Refuses a root password that cannot be used. Only a member without data must pass this check.
-pub fn check(config: &Config) -> Result<(), String> {
+pub fn check(config: &Config) -> Result<(), StartError> {
     if config.has_root_password() { read_password(config).map(drop) } else { Ok(()) }
 }
 
@@ -130,7 +131,7 @@ async fn take_step(engine: &Engine, has_set_password: &mut bool) -> Result<(), S
 async fn hash_password(engine: &Engine) -> Result<String, Status> {
     let config = engine.config().clone();
     let hash = move || -> Result<String, String> {
-        let password = read_password(&config)?;
+        let password = read_password(&config).map_err(|error| error.to_string())?;
         let hashed =
             bcrypt::hash_with_result(password, config.bcrypt_cost()).map_err(|error| error.to_string())?;
         Ok(BASE64_STANDARD.encode(hashed.format_for_version(bcrypt::Version::TwoA)))
@@ -138,17 +139,16 @@ async fn hash_password(engine: &Engine) -> Result<String, Status> {
     engine.background().run(hash).await.ok_or(status::STOPPED)?.map_err(Status::unknown)
 }
 
-fn read_password(config: &Config) -> Result<String, String> {
+fn read_password(config: &Config) -> Result<String, StartError> {
     let path = &config.root_password_file;
     if path.is_empty() {
-        return parse_password(&config.root_password).map_err(|reason| format!("--root-password: {reason}"));
+        return Ok(
+            parse_password(&config.root_password).map_err(|reason| format!("--root-password: {reason}"))?
+        );
     }
-    let text = std::fs::read_to_string(path).map_err(|error| {
-        format!(
-            "cannot read --root-password-file {path}: {error}; correct the path, or the owner of the file"
-        )
-    })?;
-    parse_password(&text).map_err(|reason| format!("--root-password-file {path}: {reason}"))
+    let text = std::fs::read_to_string(path)
+        .map_err(golang::OpError::file("cannot read --root-password-file", path))?;
+    Ok(parse_password(&text).map_err(|reason| format!("--root-password-file {path}: {reason}"))?)
 }
 
 /// Removes the byte order mark and the line ends that editors add. Errors never contain the password.

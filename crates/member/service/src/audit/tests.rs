@@ -231,6 +231,7 @@ fn client() -> Client {
         is_encrypted: false,
         certificate: None,
         uses_gateway: false,
+        user: Default::default(),
         memory: grpc::memory::Account::unlimited(),
     }
 }

@@ -55,6 +55,7 @@ fn text(member: &Arc<Member>) -> String {
     for (limit, count) in member.stats().refusals.counts() {
         metrics.balsa_limit_reached_total.with(&[limit]).set(count);
     }
+    handshakes(metrics, member);
     storage(metrics, member);
     consensus(metrics, member);
     identity(metrics, member);
@@ -62,6 +63,16 @@ fn text(member: &Arc<Member>) -> String {
     let text = metrics.text(member.features.iter().flat_map(|feature| feature.metrics()).chain(quotas));
     metrics.promhttp_metric_handler_requests_total.with(&["200"]).inc();
     text
+}
+
+/// All series begin at 0, so that an alert notices their first increase.
+fn handshakes(metrics: &Metrics, member: &Member) {
+    let refusals = &member.stats().refusals;
+    for (side, failed) in [("client", &refusals.client_handshakes), ("peer", &refusals.peer_handshakes)] {
+        for reason in usage::connections::Reason::ALL {
+            metrics.balsa_failed_handshakes_total.with(&[reason.name(), side]).set(failed.count(reason));
+        }
+    }
 }
 
 fn storage(metrics: &Metrics, member: &Member) {
@@ -98,6 +109,7 @@ fn identity(metrics: &Metrics, member: &Member) {
     let id = format!("{:x}", member.id());
     metrics.etcd_server_id.with(&[&id]).set(1.0);
     metrics.etcd_server_version.with(&[member.version()]).set(1.0);
+    metrics.balsa_build_info.with(&[settings::BALSA_VERSION]).set(1.0);
     metrics.etcd_server_go_version.with(&["go0.0"]).set(1.0);
     metrics.go_info.with(&["go0.0"]).set(1.0);
     let members = member.store().members();

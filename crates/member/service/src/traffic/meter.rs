@@ -18,7 +18,7 @@ use usage::{Counts, Flow, Name, PREFIX_BYTES_MAX};
 use super::{EventLoop, Traffic};
 
 /// Longer names of users and certificates are cut.
-const NAME_CHARS_MAX: usize = 128;
+pub(super) const NAME_CHARS_MAX: usize = 128;
 /// A longer list of events is attributed to prefixes by a sample of this size.
 const EVENT_SAMPLES: usize = 8;
 /// In each period, this many calls of an event loop count for their key. After that, one stands for several. Their number
@@ -35,6 +35,8 @@ pub struct Caller {
     /// Hash of the address and the certificate.
     id: u64,
     user: OnceLock<(u64, String)>,
+    /// See [`Client::user`].
+    connection_user: Arc<Mutex<String>>,
     method: (u64, &'static str),
 }
 
@@ -51,6 +53,7 @@ impl Caller {
             certificate,
             id,
             user: OnceLock::new(),
+            connection_user: client.user.clone(),
             method,
         }
     }
@@ -208,9 +211,12 @@ impl Meter {
     /// Sets the authenticated user.
     #[inline]
     pub fn set_user(&self, user: &str) {
-        let Caller { event_loop, remote, .. } = &*self.caller;
+        let Caller { event_loop, remote, connection_user, .. } = &*self.caller;
         if !user.is_empty() {
-            self.caller.user.get_or_init(|| (event_loop.hash((remote.ip(), user)), user.to_owned()));
+            self.caller.user.get_or_init(|| {
+                *connection_user.lock() = user.chars().take(NAME_CHARS_MAX).collect();
+                (event_loop.hash((remote.ip(), user)), user.to_owned())
+            });
         }
     }
 

@@ -1,5 +1,6 @@
 //! Counts who causes load, and makes the heaviest wait first (docs/decisions/0046).
 
+pub mod connections;
 mod meter;
 mod responses;
 mod writes;

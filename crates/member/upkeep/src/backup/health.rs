@@ -2,7 +2,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use backup::{Mark, Status};
+use backup::{Error, Mark, Status};
 use serde::Serialize;
 
 use super::Backup;
@@ -28,6 +28,9 @@ struct OtherHistory {
 pub struct Health {
     restorable: Option<Restorable>,
     problem: Option<String>,
+    /// The kind of the last step's error. Its text would name paths and hosts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<&'static str>,
     lag_seconds: f64,
     timeline: u64,
     index: u64,
@@ -56,6 +59,16 @@ fn has_stopped(backup: &Backup, has_base: bool) -> bool {
     is_stuck && lag > interval || is_overdue
 }
 
+fn describe(error: &Error) -> Option<&'static str> {
+    match error {
+        Error::Denied(_) => Some("permission is denied; check the owner of the folder, or the credentials"),
+        Error::Damaged { .. } => Some("an object is missing or damaged"),
+        Error::Unreadable { .. } => Some("an object needs another key, or a later release"),
+        Error::Archived(_) => Some("an object is archived"),
+        Error::NotCovered(_) | Error::Scratch(_) | Error::Failed(_) => None,
+    }
+}
+
 pub fn of(backup: &Backup) -> Health {
     let Status { timeline, index, base_ms, is_shipping, restorable, problem } = *backup.state.status.lock();
     let others = backup.state.other_histories.lock().clone();
@@ -72,6 +85,7 @@ pub fn of(backup: &Backup) -> Health {
             term,
         }),
         problem: problem.map(|problem| problem.to_string()),
+        error: backup.state.error.lock().as_ref().and_then(describe),
         lag_seconds: backup.state.lag_seconds(),
         timeline,
         index,

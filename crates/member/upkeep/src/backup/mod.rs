@@ -252,6 +252,7 @@ fn ship(backup: &Backup, remote: &Remote, stopping: &mpsc::Receiver<()>) -> Resu
                 ),
             }
         }
+        *backup.state.error.lock() = stepped.as_ref().err().cloned();
         publish(backup, &mut shipper, stepped.is_ok());
         if is_stopping {
             return stepped.map(drop);

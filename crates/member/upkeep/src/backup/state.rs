@@ -14,6 +14,8 @@ use parking_lot::Mutex;
 pub struct BackupState {
     pub marks: Mutex<Marks>,
     pub status: Mutex<backup::Status>,
+    /// Why the last step has failed.
+    pub error: Mutex<Option<backup::Error>>,
     pub position: Mutex<Option<Position>>,
     /// See [`backup::Shipper::find_other_histories`].
     pub other_histories: Mutex<Vec<(u64, Mark)>>,

@@ -50,7 +50,7 @@ impl Journal {
                 "remote-peer-id" = peer(fault),
                 "cause" = fault.cause.name(),
                 "sync-running" = engine.stats().wal_syncs.running().unwrap_or_default(),
-                "advice" = fault.cause.advice()
+                "advice" = fault.advice(engine)
             );
         }
     }

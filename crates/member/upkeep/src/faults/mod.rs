@@ -37,6 +37,15 @@ struct Fault {
     is_sick: bool,
 }
 
+impl Fault {
+    fn advice(&self, engine: &Engine) -> &'static str {
+        match self.cause {
+            Cause::NoQuorum if engine.peers().tls_failure().is_some() => Cause::PeerTls.advice(),
+            cause => cause.advice(),
+        }
+    }
+}
+
 pub struct Faults {
     engine: Arc<Engine>,
     current: Mutex<BTreeSet<Fault>>,
@@ -87,7 +96,7 @@ impl Feature for Faults {
             peer_id: fault.peer.map(|id| id.to_string()),
             is_sick: fault.is_sick,
             problem: fault.cause.problem().into(),
-            advice: fault.cause.advice().into(),
+            advice: fault.advice(&self.engine).into(),
         };
         let faults: Vec<_> = self.current.lock().iter().map(describe).collect();
         (!faults.is_empty()).then(|| health_field("faults", faults))

@@ -87,7 +87,8 @@ impl Observer {
         let bad = peers.filter_map(|peer| {
             let is_probe_slow = peer.last_probe() > probe_max;
             let link = self.links.entry(peer.id.0).or_default();
-            Some((peer.id, link.observe(peer.received_bytes.get(), is_probe_slow)?))
+            let cause = link.observe(peer.received_bytes.get(), is_probe_slow);
+            Some((peer.id, peer.tls_failure().map(|_| Cause::PeerTls).or(cause)?))
         });
         bad.collect()
     }

@@ -44,6 +44,7 @@ fn connection_with<S: AsyncRead + AsyncWrite + Unpin>(
         is_encrypted,
         certificate: None,
         uses_gateway: false,
+        user: Default::default(),
         memory: handle.memory().clone(),
     };
     Http2Connection::new(socket, BytesMut::new(), client, handler, LIMITS, handle)

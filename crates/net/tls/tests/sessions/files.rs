@@ -289,3 +289,16 @@ fn expiry_of_a_file_is_that_of_its_first_expiring_certificate() {
     let used_twice = Files { client_cert_file, trusted_ca_file, ..files };
     assert_eq!(tls::certificate_expiries(&used_twice).len(), 2, "each file is reported once");
 }
+
+#[test]
+fn error_of_a_key_pair_knows_its_files() {
+    let dir = tempfile::tempdir().unwrap();
+    let generate =
+        |name| tls::generate_self_signed(&dir.path().join(name), &["127.0.0.1".into()], 1).unwrap().files;
+    let files = tls::Files { key_file: generate("other").key_file, ..generate("own") };
+    let error = tls::Acceptor::new(&files, &tls::Protocols::default(), tls::Role::Client).unwrap_err();
+    assert_eq!(
+        error.files().unwrap(),
+        format!("the key {} of the certificate {}", files.key_file, files.cert_file)
+    );
+}

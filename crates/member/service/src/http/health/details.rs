@@ -10,8 +10,10 @@ use engine::feature::health_field;
 use engine::stats::sync_timer::SyncTimer;
 use engine::task::certificates;
 use golang::hex;
+use grpc::handshakes::Handshakes;
 use proto::etcdserverpb::AlarmType;
 use raft::{MemberId, Role};
+use usage::connections::FailedHandshakes;
 use usage::health::{Alarm, Certificate, Database, Flags, Peer, Raft, RecentSyncs, SyncLatency, Syncs};
 
 use crate::member::Member;
@@ -33,6 +35,7 @@ pub async fn page(member: &Member, reason: Option<&str>) -> String {
         health_field("health", if reason.is_none() { "true" } else { "false" }),
         health_field("reason", reason.unwrap_or_default()),
         health_field("member_id", hex(member.id())),
+        health_field("release", settings::BALSA_VERSION),
         health_field("role", role),
         health_field("leader_id", (!soft.leader.is_none()).then(|| hex(soft.leader.0))),
         health_field("raft", raft_progress(member, status.as_ref())),
@@ -46,6 +49,11 @@ pub async fn page(member: &Member, reason: Option<&str>) -> String {
     let certificates: Vec<_> = stats.certificates.lock().iter().cloned().map(certificate).collect();
     fields
         .extend([health_field("syncs", Syncs { wal, database }), health_field("certificates", certificates)]);
+    let [clients, peers] =
+        [&stats.refusals.client_handshakes, &stats.refusals.peer_handshakes].map(failed_handshakes);
+    if !clients.is_empty() || !peers.is_empty() {
+        fields.push(health_field("failed_handshakes", usage::health::Handshakes { clients, peers }));
+    }
     let flags = Flags {
         peer_urls_differ: engine::task::flags::has_other_peer_urls(member),
         update_peer_urls: member.config().update_peer_urls,
@@ -109,8 +117,21 @@ fn peers(member: &Member, status: Option<&node::Status>) -> Vec<Peer> {
             .and_then(|peer| peer.problem())
             .map(String::from)
             .filter(|_| !member.leadership().has_leader()),
+        tls_failure: member.peers().get(MemberId(id)).and_then(|peer| peer.tls_failure()),
     };
     member.store().members().list.keys().copied().filter(|id| *id != member.id()).map(peer).collect()
+}
+
+/// Sums up the failures by reason, and leaves out their addresses and errors.
+fn failed_handshakes(handshakes: &Handshakes) -> Vec<FailedHandshakes> {
+    let mut sums: Vec<FailedHandshakes> = Vec::new();
+    for FailedHandshakes { reason, count, last_s_ago, .. } in handshakes.recent(Instant::now()) {
+        match sums.iter_mut().find(|sum| sum.reason == reason) {
+            Some(sum) => sum.count += count,
+            None => sums.push(FailedHandshakes { reason, count, last_s_ago, ..FailedHandshakes::default() }),
+        }
+    }
+    sums
 }
 
 fn alarms(member: &Member) -> Vec<Alarm> {

@@ -1,13 +1,14 @@
-//! The report for `etcdctl top`: a field of the request and the response of Status that Go etcd ignores.
+//! The reports for `etcdctl top` and `clients`: fields of the request and the response of Status that Go etcd ignores.
 
 use bytes::Bytes;
-use engine::status::Status;
+use engine::status::{STOPPED, Status};
 use grpc::message::{Message, Reply as _};
 use proto::etcdserverpb as pb;
 
 use super::maintenance;
 use crate::audit::Describe;
 use crate::rpc::Call;
+use crate::traffic::connections;
 
 /// Number of prefixes with a quota in a report.
 const QUOTAS_MAX: usize = 100;
@@ -16,6 +17,8 @@ const QUOTAS_MAX: usize = 100;
 pub struct Request {
     #[prost(bool, tag = "1000")]
     wants_load: bool,
+    #[prost(bool, tag = "1001")]
+    wants_connections: bool,
 }
 
 #[derive(prost::Message)]
@@ -25,6 +28,9 @@ struct Response {
     /// A [`usage::Report`] as JSON.
     #[prost(bytes = "bytes", tag = "1000")]
     load: Bytes,
+    /// A [`usage::connections::Report`] as JSON.
+    #[prost(bytes = "bytes", tag = "1001")]
+    connections: Bytes,
 }
 
 impl prost::Name for Request {
@@ -40,6 +46,9 @@ impl Describe for Request {
 
 /// Maintenance/Status.
 pub async fn status_or_load(call: Call, request: Request) -> Result<Message, Status> {
+    if request.wants_connections {
+        return connections(call).await;
+    }
     if !request.wants_load {
         return Ok(maintenance::status(call).await?.into_message());
     }
@@ -49,5 +58,13 @@ pub async fn status_or_load(call: Call, request: Request) -> Result<Message, Sta
     report.space = call.member.space.near_quota(&call.member).await;
     // Structs of strings and numbers can always be serialized.
     let load = serde_json::to_vec(&report).unwrap_or_default().into();
-    Ok(Message::of(&Response { header: call.member.header(), load }))
+    Ok(Message::of(&Response { header: call.member.header(), load, ..Response::default() }))
+}
+
+async fn connections(call: Call) -> Result<Message, Status> {
+    call.require_admin().await?;
+    let (member, asking) = (call.member.clone(), call.remote);
+    let describe = move || serde_json::to_vec(&connections::report(&member, asking)).unwrap_or_default();
+    let connections = call.member.background().run(describe).await.ok_or(STOPPED)?.into();
+    Ok(Message::of(&Response { header: call.member.header(), connections, ..Response::default() }))
 }
