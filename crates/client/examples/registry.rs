@@ -1,17 +1,21 @@
 //! Registers this process on 127.0.0.1:2379 for as long as it runs, and shows the others as they come and go.
 #![expect(clippy::print_stdout, reason = "an example shows its result")]
-use client::{Client, Error, Options, Session};
+use client::{Client, Error, Options, Session, Update};
 use futures_util::TryStreamExt;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Error> {
     let client = Client::connect(Options::new(["127.0.0.1:2379"])).await?;
     let (kv, session) = (client.kv(), Session::open(&client, 5).await?);
-    let mut events = kv.watch_prefix("services/").await?;
-    println!("{} others are running", kv.get_prefix("services/").await?.len());
     kv.put_with_lease(format!("services/{}", std::process::id()), "ready", session.lease()).await?;
-    while let Some(event) = events.try_next().await? {
-        println!("{:?} {:?}", event.r#type(), event.kv.unwrap_or_default().key);
+    let mut updates = kv.follow_prefix("services/").await?;
+    while let Some(update) = updates.try_next().await? {
+        match update {
+            Update::Reset => println!("these services are registered:"),
+            Update::Put(service) => println!("+ {:?}", service.key),
+            Update::Delete(service) => println!("- {:?}", service.key),
+            _ => {}
+        }
     }
     Ok(())
 }

@@ -10,12 +10,13 @@ use tokio::time::{sleep, timeout};
 use tonic::transport::{Channel, Endpoint as TonicEndpoint};
 use tonic::{Code, Status};
 
+use crate::Obstacle;
 use crate::dial::{DialError, Dialer, TlsSettings, TonicConnector};
 use crate::endpoint::{Endpoint, Security};
 use crate::fault::Fault;
 use crate::refusals::refusal_in;
 use crate::retry::Delivery;
-use crate::socket::{CheckedSocket, ProtocolCheck};
+use crate::socket::{CheckedSocket, NoHttp2, ProtocolCheck};
 use crate::{ConnectionCallback, ConnectionEvent, Error, Options};
 
 /// Delay before an endpoint is dialled again. Doubles with each failure, up to [`PAUSE_MAX`].
@@ -177,7 +178,7 @@ impl Balancer {
         match self.dialers[0].open().await {
             Ok((socket, _)) => Ok(socket),
             Err(DialError::Fault(fault)) => Err(Error::Tls(fault.text)),
-            Err(DialError::Temporary(text)) => Err(Status::unavailable(text).into()),
+            Err(DialError::Temporary(_, text)) => Err(Status::unavailable(text).into()),
         }
     }
 
@@ -247,7 +248,9 @@ impl Balancer {
                 self.report(endpoint, &ConnectionEvent::Connecting);
                 match self.dial(endpoint).await {
                     Ok((channel, socket)) => return Ok(self.set_current(channel, socket, endpoint)),
-                    Err(DialError::Temporary(reason)) => self.add_failure(endpoint, reason),
+                    Err(DialError::Temporary(obstacle, reason)) => {
+                        self.add_failure(endpoint, obstacle, reason)
+                    }
                     Err(DialError::Fault(fault)) => self.add_fault(endpoint, fault),
                 }
             }
@@ -292,15 +295,15 @@ impl Balancer {
         self.state.lock().connection.as_ref().is_some_and(|open| open.serial == connection.serial)
     }
 
-    fn add_failure(&self, endpoint: usize, reason: String) {
-        self.report(endpoint, &ConnectionEvent::Failed(&reason));
+    fn add_failure(&self, endpoint: usize, obstacle: Obstacle, reason: String) {
+        self.report(endpoint, &ConnectionEvent::Failed(obstacle, &reason));
         let mut state = self.state.lock();
         state.faults[endpoint] = None;
         state.last_failure = Some(reason);
     }
 
     fn add_fault(&self, endpoint: usize, fault: Fault) {
-        self.report(endpoint, &ConnectionEvent::Failed(&fault.text));
+        self.report(endpoint, &ConnectionEvent::Failed(fault.obstacle, &fault.text));
         self.state.lock().faults[endpoint] = Some((Instant::now(), fault));
     }
 
@@ -339,7 +342,8 @@ impl Balancer {
     async fn dial(&self, endpoint: usize) -> Result<(Channel, watch::Receiver<ProtocolCheck>), DialError> {
         let dialer = &self.dialers[endpoint];
         let (socket, mut check) = dialer.open().await?;
-        let temporary = |error: tonic::transport::Error| DialError::Temporary(error.to_string());
+        let temporary =
+            |error: tonic::transport::Error| DialError::Temporary(Obstacle::Closed, error.to_string());
         // Only used for the `:authority` header, since the connection is already open.
         let host = dialer.endpoint.socket_path().map_or(dialer.endpoint.address.as_str(), |_| "localhost");
         let scheme = if self.uses_tls { "https" } else { "http" };
@@ -354,15 +358,21 @@ impl Balancer {
         let channel = tonic.connect_with_connector(TonicConnector(Some(socket))).await;
         let _ = timeout(RESPONSE_TIMEOUT, check.wait_for(Option::is_some)).await;
         let result = check.borrow().clone();
-        let unanswered =
-            |reason: &str| DialError::Temporary(format!("error reading server preface: {reason}"));
+        let unanswered = |obstacle, reason: &str| {
+            DialError::Temporary(obstacle, format!("error reading server preface: {reason}"))
+        };
         match result {
             Some(Ok(())) => Ok((channel.map_err(temporary)?, check)),
-            Some(Err(reason)) => Err(dialer
-                .diagnose(&reason)
-                .await
-                .map_or_else(|| unanswered(&reason.to_string()), DialError::Fault)),
-            None => Err(unanswered("i/o timeout")),
+            Some(Err(reason)) => {
+                let obstacle = if matches!(reason, NoHttp2::OtherProtocol) {
+                    Obstacle::OtherProtocol
+                } else {
+                    Obstacle::Closed
+                };
+                let fault = dialer.diagnose(&reason).await;
+                Err(fault.map_or_else(|| unanswered(obstacle, &reason.to_string()), DialError::Fault))
+            }
+            None => Err(unanswered(Obstacle::SilentServer, "i/o timeout")),
         }
     }
 }
@@ -406,7 +416,9 @@ mod tests {
     async fn unix_socket_can_be_dialled() {
         let path = std::env::temp_dir().join(format!("balsa-client-{}", std::process::id()));
         let balancer = balancer(&format!("unix://{}", path.display()));
-        let Err(DialError::Temporary(refused)) = balancer.dial(0).await else { panic!("expected an error") };
+        let Err(DialError::Temporary(Obstacle::NobodyListens, refused)) = balancer.dial(0).await else {
+            panic!("expected an error")
+        };
         let missing = "no such file or directory";
         let text =
             format!("transport: Error while dialing: dial unix {}: connect: {missing}", path.display());

@@ -16,10 +16,10 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tonic::codegen::Service;
 
-use crate::Options;
 use crate::endpoint::Endpoint;
 use crate::fault::{Advisor, Fault, NO_CLIENT_PORT};
 use crate::socket::{CheckedSocket, NoHttp2, ProtocolCheck, Socket, other};
+use crate::{Obstacle, Options};
 
 /// Time limit for a connection that is opened only to find out which protocol a server uses.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -85,7 +85,7 @@ impl TlsSettings {
 #[derive(Debug)]
 pub(crate) enum DialError {
     /// The next attempt may succeed. The text is that of grpc-go.
-    Temporary(String),
+    Temporary(Obstacle, String),
     Fault(Fault),
 }
 
@@ -105,10 +105,9 @@ impl Dialer {
     /// Connects, and performs the TLS handshake if the endpoint uses TLS.
     pub fn open(&self) -> BoxFuture<'_, Result<(CheckedSocket, watch::Receiver<ProtocolCheck>), DialError>> {
         Box::pin(async move {
-            let socket = self
-                .socket()
-                .await
-                .map_err(|text| DialError::Temporary(format!("transport: Error while dialing: {text}")))?;
+            let socket = self.socket().await.map_err(|(obstacle, text)| {
+                DialError::Temporary(obstacle, format!("transport: Error while dialing: {text}"))
+            })?;
             let socket = if self.uses_tls { self.handshake(socket).await? } else { socket };
             Ok(CheckedSocket::new(socket))
         })
@@ -126,62 +125,68 @@ impl Dialer {
         })
     }
 
-    async fn socket(&self) -> Result<Box<dyn Socket>, String> {
+    async fn socket(&self) -> Result<Box<dyn Socket>, (Obstacle, String)> {
         if let Some(path) = self.endpoint.socket_path() {
             let socket = UnixStream::connect(path).await;
             return match socket {
                 Ok(socket) => Ok(Box::new(socket)),
-                Err(error) => Err(format!("dial unix {path}: {}", reason(&error))),
+                Err(error) => Err(describe(&format!("dial unix {path}"), &error)),
             };
         }
         let address = &self.endpoint.address;
         match timeout(self.timeout, nonblocking::net::connect(address, None)).await {
             Ok(Ok(socket)) => Ok(Box::new(socket)),
-            Ok(Err(error)) => Err(format!("dial tcp {address}: {}", reason(&error))),
-            Err(_) => Err(format!("dial tcp {address}: i/o timeout")),
+            Ok(Err(error)) => Err(describe(&format!("dial tcp {address}"), &error)),
+            Err(_) => Err((Obstacle::SilentHost, format!("dial tcp {address}: i/o timeout"))),
         }
     }
 
     async fn handshake(&self, socket: Box<dyn Socket>) -> Result<Box<dyn Socket>, DialError> {
         let connector = self.settings.connector().map_err(|error| self.fault_error(error.to_string()))?;
-        let error = match timeout(self.timeout, connector.connect(socket, self.endpoint.host())).await {
-            Ok(Ok(session)) => return Ok(Box::new(session)),
-            Ok(Err(error)) => error,
-            Err(_) => other("i/o timeout"),
-        };
-        if let Some(cause) = self.advisor().explain(&error) {
-            return Err(self.fault_error(cause));
+        let (obstacle, error) =
+            match timeout(self.timeout, connector.connect(socket, self.endpoint.host())).await {
+                Ok(Ok(session)) => return Ok(Box::new(session)),
+                Ok(Err(error)) if *error.kind() == ErrorKind::NotTls => (Obstacle::NoTls, error),
+                Ok(Err(error)) => (Obstacle::Closed, error),
+                Err(_) => (Obstacle::SilentServer, other("i/o timeout")),
+            };
+        if let Some((obstacle, cause)) = self.advisor().explain(&error) {
+            return Err(DialError::Fault(Fault { obstacle, ..self.fault(cause) }));
         }
         if self.speaks_plain_http().await {
             return Err(self.fault_error(self.advisor().explain_plaintext_server(&self.endpoint)));
         }
-        Err(DialError::Temporary(format!("transport: authentication handshake failed: {error}")))
+        Err(DialError::Temporary(obstacle, format!("transport: authentication handshake failed: {error}")))
     }
 
     /// Finds out why the protocol check of a connection failed with `error`. Returns `None` if the next connection may
     /// succeed.
     pub async fn diagnose(&self, error: &NoHttp2) -> Option<Fault> {
-        let NoHttp2::Failed(error) = error else { return Some(self.fault(NO_CLIENT_PORT.to_owned())) };
+        if matches!(error, NoHttp2::Http1) {
+            return Some(Fault { obstacle: Obstacle::NoClientPort, ..self.fault(NO_CLIENT_PORT.to_owned()) });
+        }
         if !self.uses_tls {
             let cause = self.advisor().explain_tls_server(&self.endpoint, self.settings.is_configured());
             return self.speaks_tls().await.then(|| self.fault(cause));
         }
         // With TLS 1.3, the server reports only after the handshake that it refuses the client's certificate.
-        if let Some(cause) = self.advisor().explain(error) {
-            return Some(self.fault(cause));
+        if let NoHttp2::Failed(error) = error
+            && let Some((obstacle, cause)) = self.advisor().explain(error)
+        {
+            return Some(Fault { obstacle, ..self.fault(cause) });
         }
         let socket = timeout(PROBE_TIMEOUT, self.socket()).await.ok()?.ok()?;
         let session = self.handshake(socket).await.ok()?;
         let error = timeout(PROBE_TIMEOUT, exchange_prefaces(session)).await.ok()?.err()?;
         match self.advisor().explain(&error) {
-            Some(cause) => Some(self.fault(cause)),
+            Some((obstacle, cause)) => Some(Fault { obstacle, ..self.fault(cause) }),
             None => Some(self.fault(self.advisor().explain_closed_after_handshake(&error))),
         }
     }
 
     /// Returns whether the server responds to HTTP without TLS.
     async fn speaks_plain_http(&self) -> bool {
-        let probe = async { exchange_prefaces(self.socket().await?).await };
+        let probe = async { exchange_prefaces(self.socket().await.map_err(|(_, text)| text)?).await };
         matches!(timeout(PROBE_TIMEOUT, probe).await, Ok(Ok(())))
     }
 
@@ -190,7 +195,7 @@ impl Dialer {
         let files = ClientFiles { skip_verify: true, ..ClientFiles::default() };
         let Ok(connector) = Connector::new(&files, &Protocols::default(), &["h2"]) else { return false };
         let probe = async {
-            let socket = self.socket().await?;
+            let socket = self.socket().await.map_err(|(_, text)| text)?;
             connector.connect(socket, self.endpoint.host()).await
         };
         match timeout(PROBE_TIMEOUT, probe).await {
@@ -211,7 +216,7 @@ impl Dialer {
 
     fn fault(&self, cause: String) -> Fault {
         let url = self.endpoint.url(self.uses_tls);
-        Fault { text: format!("cannot connect to {url}: {cause}") }
+        Fault { obstacle: Obstacle::Tls, text: format!("cannot connect to {url}: {cause}") }
     }
 }
 
@@ -228,15 +233,22 @@ async fn exchange_prefaces(mut socket: impl Socket) -> Result<(), tls::Error> {
     }
 }
 
-/// Returns the message of the operating system, which is the innermost source of the error.
-fn reason(error: &(dyn std::error::Error + 'static)) -> String {
+/// Describes a failed `operation` with the message of the operating system, which is the innermost source of the error.
+fn describe(operation: &str, error: &(dyn std::error::Error + 'static)) -> (Obstacle, String) {
     let mut cause = error;
     while let Some(inner) = cause.source() {
         cause = inner;
     }
     let text = cause.to_string();
-    let bare = text.split(" (os error").next().unwrap_or(&text);
-    if bare == text { text } else { format!("connect: {}", bare.to_lowercase()) }
+    // Only the resolver fails without a code.
+    let Some(error) = cause.downcast_ref::<io::Error>().filter(|error| error.raw_os_error().is_some()) else {
+        return (Obstacle::UnknownName, format!("{operation}: {text}"));
+    };
+    let obstacle = match error.kind() {
+        io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound => Obstacle::NobodyListens,
+        _ => Obstacle::Unreachable,
+    };
+    (obstacle, format!("{operation}: connect: {}", tls::error_text(error).to_lowercase()))
 }
 
 /// Passes an open connection to tonic. When that has ended, calls fail without being sent, and the balancer connects

@@ -2,6 +2,7 @@
 
 use tls::{Alert, ClientFiles, Defect, ErrorKind};
 
+use crate::Obstacle;
 use crate::endpoint::Endpoint;
 
 pub(crate) const NO_CLIENT_PORT: &str = "the server does not speak HTTP/2 there, so it is no client port";
@@ -10,6 +11,7 @@ const NO_PAGES: &str = "the server does not serve HTTP/1 there, as when it has -
 /// Why an endpoint cannot be connected to, if retrying does not help.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Fault {
+    pub obstacle: Obstacle,
     pub text: String,
 }
 
@@ -23,14 +25,19 @@ pub(crate) struct Advisor<'a> {
 
 impl Advisor<'_> {
     /// Explains an error of a TLS session. Returns `None` if TLS is not the cause, or if the error may be temporary.
-    pub fn explain(&self, error: &tls::Error) -> Option<String> {
-        match error.kind() {
-            ErrorKind::Unverified { defect, reason } => Some(self.explain_defect(*defect, reason)),
+    pub fn explain(&self, error: &tls::Error) -> Option<(Obstacle, String)> {
+        let text = match error.kind() {
+            ErrorKind::Unverified { defect, reason } => self.explain_defect(*defect, reason),
             // The server cannot read its own certificate.
-            ErrorKind::Alert(Alert::InternalError) => None,
-            ErrorKind::Alert(alert) => Some(self.explain_alert(*alert)),
-            _ => None,
-        }
+            ErrorKind::Alert(Alert::InternalError) => return None,
+            ErrorKind::Alert(Alert::NoApplicationProtocol) if self.is_for_pages => NO_PAGES.into(),
+            ErrorKind::Alert(Alert::NoApplicationProtocol) => {
+                return Some((Obstacle::NoClientPort, NO_CLIENT_PORT.into()));
+            }
+            ErrorKind::Alert(alert) => self.explain_alert(*alert),
+            _ => return None,
+        };
+        Some((Obstacle::Tls, text))
     }
 
     fn explain_defect(&self, defect: Defect, reason: &str) -> String {
@@ -70,8 +77,6 @@ impl Advisor<'_> {
             Alert::ProtocolVersion | Alert::InsufficientSecurity => {
                 format!("the server accepts no TLS version or cipher suite of this client ({alert})")
             }
-            Alert::NoApplicationProtocol if self.is_for_pages => NO_PAGES.into(),
-            Alert::NoApplicationProtocol => NO_CLIENT_PORT.into(),
             Alert::CertificateRequired => {
                 format!(
                     "the server requires a client certificate; give one with {prefix}cert and {prefix}key"

@@ -5,7 +5,7 @@ use proto::etcdserverpb::{
 };
 use proto::mvccpb::KeyValue;
 
-use crate::{Client, Error, Events, Txn, range};
+use crate::{Client, Error, Events, Txn, Updates, follow, range};
 
 /// Reads, writes and watches keys, given as strings or bytes. For further options, use the methods of [`Client`].
 ///
@@ -82,6 +82,13 @@ impl Kv {
     /// Like [`Kv::watch`], for all keys that start with `prefix`.
     pub async fn watch_prefix(&self, prefix: impl AsRef<[u8]>) -> Result<Events, Error> {
         self.watch_range(range::prefix(prefix.as_ref())).await
+    }
+
+    /// Returns the present keys that start with `prefix`, and then each change. After a compaction of unread changes or
+    /// a restore, the stream begins again with [`Update::Reset`](crate::Update::Reset). It waits while the cluster is
+    /// unavailable.
+    pub async fn follow_prefix(&self, prefix: impl AsRef<[u8]>) -> Result<Updates, Error> {
+        follow::start(self.0.clone(), prefix.as_ref()).await
     }
 
     async fn watch_range(&self, (key, range_end): (Bytes, Bytes)) -> Result<Events, Error> {

@@ -9,6 +9,7 @@ mod endpoint;
 mod error;
 mod events;
 mod fault;
+mod follow;
 mod http;
 mod kind;
 mod kv;
@@ -38,13 +39,14 @@ pub use error::Error;
 #[doc(hidden)]
 pub use error::code_name;
 pub use events::Events;
+pub use follow::{Update, Updates};
 pub use kind::ErrorKind;
 pub use kv::Kv;
 pub use lease::KeepAlive;
 pub use lock::LockGuard;
 pub use options::Options;
 #[doc(hidden)]
-pub use options::{ConnectionCallback, ConnectionEvent, FailedAttempt, FailureCallback};
+pub use options::{ConnectionCallback, ConnectionEvent, FailedAttempt, FailureCallback, Obstacle};
 pub use proto;
 pub use session::{QueueKey, Session};
 pub use stream::Incoming;

@@ -1,4 +1,4 @@
-//! Balsa's report of its load: a field of the request and the response of Status that Go etcd ignores.
+//! Balsa's reports of its load and its connections: fields of the request and the response of Status that Go etcd ignores.
 use crate::codec::encode;
 use crate::retry::RetryPolicy::Repeatable;
 use crate::{Client, Error};
@@ -7,12 +7,16 @@ use crate::{Client, Error};
 struct Request {
     #[prost(bool, tag = "1000")]
     wants_load: bool,
+    #[prost(bool, tag = "1001")]
+    wants_connections: bool,
 }
 
 #[derive(prost::Message)]
 struct Response {
     #[prost(string, optional, tag = "1000")]
     load: Option<String>,
+    #[prost(string, optional, tag = "1001")]
+    connections: Option<String>,
 }
 
 impl Client {
@@ -23,8 +27,19 @@ impl Client {
     /// As for [`Client::status`]. With authentication, the user needs the role `root`.
     #[doc(hidden)]
     pub async fn load_report(&self) -> Result<Option<String>, Error> {
-        let request = encode(&Request { wants_load: true });
-        let response: Response = self.unary("/etcdserverpb.Maintenance/Status", Repeatable, request).await?;
-        Ok(response.load)
+        Ok(self.report(Request { wants_load: true, wants_connections: false }).await?.load)
+    }
+
+    /// Like [`Client::load_report`], for the connections and certificates of the member.
+    ///
+    /// # Errors
+    /// As for [`Client::load_report`].
+    #[doc(hidden)]
+    pub async fn connections_report(&self) -> Result<Option<String>, Error> {
+        Ok(self.report(Request { wants_load: false, wants_connections: true }).await?.connections)
+    }
+
+    async fn report(&self, request: Request) -> Result<Response, Error> {
+        self.unary("/etcdserverpb.Maintenance/Status", Repeatable, encode(&request)).await
     }
 }

@@ -64,10 +64,35 @@ pub enum ConnectionEvent<'a> {
     Connecting,
     /// The client can send requests.
     Connected,
-    /// The endpoint cannot be connected to, for this reason.
-    Failed(&'a str),
+    /// The endpoint cannot be connected to, with the text of the error.
+    Failed(Obstacle, &'a str),
     /// The connection is broken or was closed by the server.
     Lost,
+}
+
+/// What has stopped an attempt to connect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Obstacle {
+    /// The host name cannot be resolved.
+    UnknownName,
+    /// The port is closed, or the socket file is missing.
+    NobodyListens,
+    /// The host does not answer.
+    SilentHost,
+    /// The address cannot be reached for another reason.
+    Unreachable,
+    /// The server has accepted the connection, and does not answer.
+    SilentServer,
+    /// The server does not use TLS.
+    NoTls,
+    /// The server speaks an unknown protocol.
+    OtherProtocol,
+    /// The server has closed the connection.
+    Closed,
+    /// The server speaks only HTTP/1. The text has advice.
+    NoClientPort,
+    /// The TLS settings do not fit. The text has advice.
+    Tls,
 }
 
 impl Options {

@@ -20,6 +20,8 @@ pub(crate) type ProtocolCheck = Option<Result<(), NoHttp2>>;
 pub(crate) enum NoHttp2 {
     #[error("HTTP/1 response")]
     Http1,
+    #[error("unknown protocol")]
+    OtherProtocol,
     #[error(transparent)]
     Failed(tls::Error),
 }
@@ -79,7 +81,7 @@ impl AsyncRead for CheckedSocket {
                 // A server's first frame begins with its length in three bytes, of which the first one is 0.
                 (Ok(()), Some(0)) => Ok(()),
                 (Ok(()), Some(b'H')) => Err(NoHttp2::Http1),
-                (Ok(()), Some(_)) => Err(NoHttp2::Failed(other("unknown protocol"))),
+                (Ok(()), Some(_)) => Err(NoHttp2::OtherProtocol),
             });
         }
         Poll::Ready(result)

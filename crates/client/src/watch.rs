@@ -24,6 +24,8 @@ pub struct Watcher {
     create: WatchCreateRequest,
     stream: Option<(mpsc::Sender<Bytes>, Incoming<WatchResponse>)>,
     is_done: bool,
+    /// Whether the response with which each stream confirms the watch is returned too.
+    reports_streams: bool,
     /// How often the credentials were renewed since the last response.
     renewals: usize,
     progress_requests: mpsc::Receiver<()>,
@@ -58,6 +60,7 @@ impl Client {
             create,
             stream: None,
             is_done: false,
+            reports_streams: false,
             renewals: 0,
             progress_requests,
             progress_sender,
@@ -66,6 +69,16 @@ impl Client {
 }
 
 impl Watcher {
+    /// Makes [`Watcher::next`] return a response with `created` before the other responses of each stream.
+    pub(crate) fn reporting_streams(self) -> Watcher {
+        Watcher { reports_streams: true, ..self }
+    }
+
+    /// Returns the revision up to which all events have been returned.
+    pub(crate) fn received_revision(&self) -> i64 {
+        self.create.start_revision - 1
+    }
+
     /// Returns a handle for requesting progress notifications.
     #[must_use]
     pub fn progress(&self) -> Progress {
@@ -177,7 +190,7 @@ impl Watcher {
             if self.create.start_revision == 0 {
                 self.create.start_revision = revision + 1;
             }
-            return Ok(None);
+            return Ok(self.reports_streams.then_some(response));
         }
         let last_event = response.events.last().and_then(|event| event.kv.as_ref()).map(|kv| kv.mod_revision);
         let received = last_event.unwrap_or(revision);

@@ -52,9 +52,7 @@ impl Call {
     pub async fn bulk_session(&mut self) -> Result<Session, Failure> {
         let Global { style, options, command_timeout } =
             Global::resolve(&mut self.flags, "client", false).await?;
-        if matches!(style.format, Format::Fields | Format::Protobuf) {
-            return Err(Failure::new(code::BAD_FEATURE, "unsupported output format; use simple or json"));
-        }
+        style.format.require(&[Format::Simple, Format::Json])?;
         let client = connect_bulk(options, &self.flags).await?.with_timeout(Some(command_timeout));
         Ok(Session { client, style, command_timeout })
     }

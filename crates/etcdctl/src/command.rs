@@ -22,7 +22,9 @@ pub const DEFAULTS: Command = Command::DEFAULTS;
 pub async fn run(args: Vec<Bytes>) -> Result<(), Failure> {
     match cli::parse(&cmd::ROOT, &args) {
         Ok(Parsed::Run(run, flags, rest)) => {
-            run(Call { flags, args: rest, line: args }).await.map_err(explain)
+            let path = cli::command::find(&cmd::ROOT, &args).map(|(path, _)| path).unwrap_or_default();
+            let name = path.get(1).map_or("", |command| command.name());
+            run(Call { flags, args: rest, line: args }).await.map_err(|failure| explain(failure, name))
         }
         Ok(Parsed::Words(list)) => {
             print!("{list}");
@@ -43,10 +45,12 @@ pub async fn run(args: Vec<Bytes>) -> Result<(), Failure> {
 }
 
 /// Adds the cause and the next step to the failure of a command.
-fn explain(failure: Failure) -> Failure {
+fn explain(failure: Failure, command: &str) -> Failure {
     let error = failure.text.as_deref().unwrap_or_default();
     let mut lines = connections::explain(&failure);
-    lines.extend(hints::find(&failure).map(offline::hints::line));
+    lines.extend(hints::find(&failure, command).map(offline::hints::line));
+    let files = failure.cause().and_then(tls::Error::files);
+    lines.extend(files.map(|files| offline::hints::line(&cli::printable(&format!("check {files}")))));
     lines.extend(hints::of_variables().filter(|_| !error.is_empty()));
     offline::hints::add(failure, &lines)
 }

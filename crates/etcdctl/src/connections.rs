@@ -7,7 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use cli::printable;
-use client::{ConnectionEvent, Error, FailedAttempt};
+use client::{ConnectionEvent, Error, FailedAttempt, Obstacle};
 
 use crate::failure::{Failure, code};
 
@@ -15,13 +15,14 @@ use crate::failure::{Failure, code};
 const NOTICE_DELAY: Duration = Duration::from_secs(6);
 
 /// The connections to `--endpoints`.
-pub static CLUSTER: Tracker = Tracker::new(false);
+pub static CLUSTER: Tracker = Tracker::new("--endpoints");
 /// The connection to the destination of `make-mirror`.
-pub static DESTINATION: Tracker = Tracker::new(true);
+pub static DESTINATION: Tracker = Tracker::new("the destination");
 
 /// Follows the connections of all clients of one cluster.
 pub struct Tracker {
-    is_destination: bool,
+    /// Where the user names the endpoints.
+    origin: Mutex<&'static str>,
     state: Mutex<State>,
 }
 
@@ -41,7 +42,7 @@ enum Link {
     /// The first attempt has not ended yet.
     Connecting,
     /// The last attempt has failed, for this reason.
-    Failed(String),
+    Failed(Obstacle, String),
     Connected,
 }
 
@@ -68,7 +69,7 @@ pub fn explain(failure: &Failure) -> Vec<String> {
 }
 
 impl Tracker {
-    const fn new(is_destination: bool) -> Tracker {
+    const fn new(origin: &'static str) -> Tracker {
         let state = State {
             is_enabled: false,
             links: BTreeMap::new(),
@@ -76,7 +77,12 @@ impl Tracker {
             is_outage_reported: false,
             warnings: BTreeSet::new(),
         };
-        Tracker { is_destination, state: Mutex::new(state) }
+        Tracker { origin: Mutex::new(origin), state: Mutex::new(state) }
+    }
+
+    /// Records where the user has named the endpoints.
+    pub fn set_origin(&self, origin: &'static str) {
+        *self.origin.lock().unwrap_or_else(PoisonError::into_inner) = origin;
     }
 
     /// Records a change of the connection to `url`.
@@ -87,7 +93,7 @@ impl Tracker {
         }
         match event {
             ConnectionEvent::Connecting => {
-                if !matches!(state.links.get(url), Some(Link::Failed(_))) {
+                if !matches!(state.links.get(url), Some(Link::Failed(..))) {
                     state.links.insert(url.to_owned(), Link::Connecting);
                 }
                 let is_connected = state.links.values().any(|link| *link == Link::Connected);
@@ -97,8 +103,8 @@ impl Tracker {
                     tokio::spawn(self.report_long_outage(start));
                 }
             }
-            ConnectionEvent::Failed(reason) => {
-                state.links.insert(url.to_owned(), Link::Failed((*reason).to_owned()));
+            ConnectionEvent::Failed(obstacle, reason) => {
+                state.links.insert(url.to_owned(), Link::Failed(*obstacle, (*reason).to_owned()));
             }
             ConnectionEvent::Connected => {
                 state.links.insert(url.to_owned(), Link::Connected);
@@ -177,22 +183,16 @@ impl Tracker {
     fn describe(&self, url: &str, link: &Link, error: &str) -> Option<String> {
         match link {
             Link::Connected => None,
-            Link::Connecting => Some(cause::unreachable(url, None, self.setting())),
-            Link::Failed(reason) if error.contains(reason) => cause::wrong_port(url, reason),
-            Link::Failed(reason) => Some(cause::unreachable(url, Some(reason), self.setting())),
+            Link::Connecting => {
+                Some(cause::unreachable(url, Obstacle::SilentServer, "i/o timeout", self.origin()))
+            }
+            Link::Failed(obstacle, reason) if error.contains(reason) => cause::wrong_port(url, *obstacle),
+            Link::Failed(obstacle, reason) => Some(cause::unreachable(url, *obstacle, reason, self.origin())),
         }
     }
 
-    /// Returns where the user names the endpoints.
-    fn setting(&self) -> &'static str {
-        const VARIABLE: &str = "ETCDCTL_ENDPOINTS";
-        if self.is_destination {
-            "the destination"
-        } else if std::env::var_os(VARIABLE).is_some_and(|value| !value.is_empty()) {
-            VARIABLE
-        } else {
-            "--endpoints"
-        }
+    fn origin(&self) -> &'static str {
+        *self.origin.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

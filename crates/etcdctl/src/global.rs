@@ -1,4 +1,5 @@
 //! Global flags, their `ETCDCTL_` environment variables, and the resulting client options.
+use std::ffi::OsString;
 use std::io::IsTerminal as _;
 use std::sync::Arc;
 
@@ -142,26 +143,57 @@ pub fn variable(name: &str) -> String {
     format!("{PREFIX}{}", name.to_uppercase().replace('-', "_"))
 }
 
-/// Sets flags from the environment.
-pub fn from_environment(flags: &mut Flags, is_watch: bool) -> Result<(), Failure> {
-    for flag in FLAGS {
-        let name = variable(flag.name);
-        let Some(value) = std::env::var_os(&name).filter(|value| !value.is_empty()) else { continue };
-        let value = value.into_string().map_err(|_| Failure::args(format!("{name} is not valid UTF-8")))?;
-        if flags.changed(flag.name) {
-            if std::io::stderr().is_terminal() {
-                let text =
-                    format!("both --{} and {name} are set; omit the flag, or run 'unset {name}'", flag.name);
-                return Err(Failure::new(code::GENERAL, text));
-            }
-            let text = "conflicting environment variable is shadowed by corresponding command-line flag \
-                        (either unset environment variable or disable flag))";
-            log::line("fatal", None, "etcdctl/global.rs", text, &[("environment-variable", name)]);
-            return Err(Failure::silent(code::GENERAL));
-        }
-        // Like etcdctl, ignore invalid values.
-        let _ = flags.set(flag, &value);
+/// Returns the variable of a flag, unless it is unset or empty.
+fn value_of_variable(flag: &str) -> Option<OsString> {
+    std::env::var_os(variable(flag)).filter(|value| !value.is_empty())
+}
+
+/// Returns the format from the flag or its variable, for a command that checks it before it connects.
+pub fn format(flags: &Flags) -> Result<Format, Failure> {
+    let mut flags = flags.clone();
+    if let Some(flag) = flags.by_name("write-out") {
+        fill(&mut flags, flag)?;
     }
+    Format::from_flags(&flags)
+}
+
+/// Returns whether a command that prints either text or JSON is to print JSON. Refuses other formats.
+pub fn is_json(flags: &Flags) -> Result<bool, Failure> {
+    format(flags)?.is_json()
+}
+
+/// Gives a flag that is not set the value of its variable.
+fn fill(flags: &mut Flags, flag: &'static Flag) -> Result<(), Failure> {
+    let Some(value) = value_of_variable(flag.name).filter(|_| !flags.changed(flag.name)) else {
+        return Ok(());
+    };
+    let name = variable(flag.name);
+    let value = value.into_string().map_err(|_| Failure::args(format!("{name} is not valid UTF-8")))?;
+    // Like etcdctl, ignore invalid values.
+    let _ = flags.set(flag, &value);
+    if flag.name == "endpoints" {
+        connections::CLUSTER.set_origin("ETCDCTL_ENDPOINTS");
+    }
+    Ok(())
+}
+
+/// Returns the flags whose variables belong to another user than that of `--user`.
+fn foreign_secrets(flags: &Flags) -> &'static [&'static str] {
+    if !flags.changed("user") {
+        return &[];
+    }
+    // Scripts for Go's etcdctl give the name in the flag, and keep only its password in the environment.
+    let is_password_of_flag = value_of_variable("user").is_none() && !flags.text("user").contains(':');
+    if is_password_of_flag { &["auth-jwt-token"] } else { &["auth-jwt-token", "password"] }
+}
+
+/// Gives the flags that are not set the values of their variables.
+pub fn from_environment(flags: &mut Flags, is_watch: bool) -> Result<(), Failure> {
+    let discarded = foreign_secrets(flags);
+    for flag in FLAGS.iter().filter(|flag| !discarded.contains(&flag.name)) {
+        fill(flags, flag)?;
+    }
+
     let names = std::env::vars_os().map(|(name, _)| name.to_string_lossy().into_owned());
     for name in names.filter(|name| name.starts_with(PREFIX)) {
         let known = FLAGS.iter().any(|flag| variable(flag.name) == name);
@@ -178,7 +210,7 @@ pub fn from_environment(flags: &mut Flags, is_watch: bool) -> Result<(), Failure
 }
 
 /// Returns the flags with which a printed command reaches the same keys, quoted for a shell and without secrets. Must
-/// be called before the environment is read, because a flag conflicts with its variable.
+/// be called before the environment is read, so that the command repeats no variables.
 pub fn repeat(flags: &Flags) -> Vec<String> {
     let word = |flag: &Flag| {
         let value = match flag.name {

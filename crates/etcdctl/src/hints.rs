@@ -5,8 +5,25 @@ use std::io;
 use cli::Failure;
 use cli::flag::Invalid;
 
-pub const MEMBER_ID: &str =
-    "give the hexadecimal id of a current member, which is the first column of 'etcdctl member list'";
+pub const MEMBER: &str =
+    "give a name or an ID from 'etcdctl member list'; a member has no name until its first start";
+pub const ROOT_ONLY: &str = "this command needs the role root, and no permission on keys replaces it; run it as root, \
+                             or let root run 'etcdctl user grant-role NAME root'";
+const DENIED: &str = "etcdserver: permission denied";
+/// The commands that do not work on keys, so that only a user without the role root is denied.
+const ROOT_COMMANDS: [&str; 11] = [
+    "alarm",
+    "auth",
+    "compaction",
+    "defrag",
+    "downgrade",
+    "endpoint",
+    "member",
+    "move-leader",
+    "role",
+    "snapshot",
+    "user",
+];
 const DIAGNOSTIC: &str = "run 'etcdctl diagnostic', which looks for missing or slow members";
 const VERSION: &str = "use 'etcdctl version'";
 
@@ -18,7 +35,7 @@ const OF_SERVER: &[(&str, &str)] = &[
         "check --user, --password and ETCDCTL_USER; root can run 'etcdctl user passwd NAME'",
     ),
     (
-        "etcdserver: permission denied",
+        DENIED,
         "root can list a user's rights with 'etcdctl user get NAME --detail', and add some with \
          'etcdctl role grant-permission'",
     ),
@@ -45,15 +62,17 @@ const OF_SERVER: &[(&str, &str)] = &[
     ("etcdserver: no leader", DIAGNOSTIC),
     ("etcdserver: request timed out", DIAGNOSTIC),
     ("etcdserver: unhealthy cluster", DIAGNOSTIC),
-    ("etcdserver: member not found", MEMBER_ID),
-    ("bad leader transferee", "give the id of a voting member from 'etcdctl member list'"),
+    ("etcdserver: member not found", MEMBER),
+    ("bad leader transferee", "give the name or ID of a voting member from 'etcdctl member list'"),
 ];
 
-/// Returns the next step after a command has failed.
-pub fn find(failure: &Failure) -> Option<&'static str> {
-    offline::hints::find(failure)
-        .or_else(|| of_files(failure))
-        .or_else(|| of_server(failure.text.as_deref()?))
+/// Returns the next step after a command has failed. `command` is its first word.
+pub fn find(failure: &Failure, command: &str) -> Option<&'static str> {
+    let error = failure.text.as_deref().unwrap_or_default();
+    // Go etcd passes on the error of its package `auth` in some calls.
+    let is_denied = error.ends_with(DENIED) || error.ends_with("auth: permission denied");
+    let of_role = (is_denied && ROOT_COMMANDS.contains(&command)).then_some(ROOT_ONLY);
+    offline::hints::find(failure).or_else(|| of_files(failure)).or(of_role).or_else(|| of_server(error))
 }
 
 /// Returns the next step for an error that a server has sent, unless advice follows it, after a semicolon.
@@ -92,7 +111,7 @@ pub fn of_usage(invalid: &Invalid) -> Option<&'static str> {
             "ttl" => {
                 "keys expire with a lease; run 'etcdctl lease grant SECONDS', and give its id to 'etcdctl put --lease=ID'"
             }
-            "endpoint" | "peers" => "name the servers with --endpoints",
+            _ if name.starts_with("endpoint") || name == "peers" => "name the servers with --endpoints",
             "ca-file" | "cert-file" | "key-file" => "the flags for TLS are --cacert, --cert and --key",
             "recursive" => "--prefix selects all keys that begin with the argument",
             _ => return None,

@@ -51,7 +51,7 @@ pub fn connection(logger: &str, endpoint: &str, event: &ConnectionEvent<'_>) {
     let (msg, error) = match event {
         ConnectionEvent::Connecting => ("connecting to endpoint", None),
         ConnectionEvent::Connected => ("connected to endpoint", None),
-        ConnectionEvent::Failed(error) => ("failed to connect to endpoint", Some(("error", *error))),
+        ConnectionEvent::Failed(_, error) => ("failed to connect to endpoint", Some(("error", *error))),
         ConnectionEvent::Lost => ("lost connection to endpoint", None),
     };
     let fields: Vec<(&str, &str)> = [("endpoint", endpoint)].into_iter().chain(error).collect();

@@ -2,7 +2,9 @@
 use std::time::Duration;
 
 use client::{Client, Options};
-use diagnosis::members::{is_unavailable, reason};
+use diagnosis::findings::{DAMAGED, DISPUTED};
+use diagnosis::members::{ALL_MEMBERS, alarms, is_unavailable, reason};
+use proto::etcdserverpb::{AlarmType, StatusResponse};
 
 use crate::call::{self, Call};
 use crate::failure::Failure;
@@ -49,8 +51,51 @@ pub async fn connect(call: &mut Call) -> Result<(Client, Option<String>), Failur
     Ok((client.with_timeout(Some(global.command_timeout)), login_error))
 }
 
+/// Returns why a member with this status is no healthy voter with intact data.
+pub fn status_problem(status: &StatusResponse) -> Option<&'static str> {
+    let reports = |error: &str| status.errors.iter().any(|text| text == error);
+    let own_id = status.header.unwrap_or_default().member_id;
+    let alarms = alarms([status].into_iter(), |id| Some(golang::hex(id)));
+    let corrupt = alarms.get(&AlarmType::Corrupt.into());
+    let has_alarm =
+        corrupt.is_some_and(|ids| ids.contains(&golang::hex(own_id)) || ids.contains(ALL_MEMBERS));
+
+    let problems = [
+        (reports(DAMAGED), "its data is damaged"),
+        (reports(DISPUTED), "its data is disputed"),
+        (has_alarm, "it has the alarm CORRUPT"),
+        (status.leader == 0, "it has no leader"),
+        (status.is_learner, "it runs as a learner"),
+    ];
+    problems.into_iter().find_map(|(applies, problem)| applies.then_some(problem))
+}
+
 /// Like [`call::connection_failure`], without control characters from the server.
 pub fn connection_failure(error: client::Error) -> Failure {
     let failure = call::connection_failure(error);
     Failure { text: failure.text.as_deref().map(cli::printable), ..failure }
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::etcdserverpb::ResponseHeader;
+
+    use super::*;
+
+    #[test]
+    fn damage_and_own_corrupt_alarms_are_problems_but_other_alarms_are_not() {
+        for (error, expected) in [
+            ("memberID:7 alarm:NOSPACE", None),
+            ("memberID:8 alarm:CORRUPT", None),
+            ("memberID:7 alarm:CORRUPT ", Some("it has the alarm CORRUPT")),
+            ("alarm:CORRUPT ", Some("it has the alarm CORRUPT")),
+            (DAMAGED, Some("its data is damaged")),
+            (DISPUTED, Some("its data is disputed")),
+        ] {
+            let header = Some(ResponseHeader { member_id: 7, ..ResponseHeader::default() });
+            let status =
+                StatusResponse { header, leader: 1, errors: vec![error.into()], ..Default::default() };
+            assert_eq!(status_problem(&status), expected, "{error}");
+        }
+    }
 }

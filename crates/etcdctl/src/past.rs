@@ -1,6 +1,7 @@
 //! What `revert` and `console` need to read earlier states.
 use bulk::Backup;
 use kubernetes::registry::Registry;
+use offline::backup_defaults;
 
 use crate::failure::Failure;
 use crate::flag::{Flag, Flags, Kind, flag};
@@ -25,8 +26,9 @@ pub fn registry(flags: &Flags) -> Registry {
     Registry::new(flags.text(KUBERNETES_PREFIX.name))
 }
 
-/// Returns the backup that the flags name. `dependent` are further flags that need one.
-pub fn backup(flags: &Flags, dependent: &[&str]) -> Result<Option<Backup>, Failure> {
+/// Returns the backup that the flags name, and completes the flags for its access from the environment. `dependent` are
+/// further flags that need a backup.
+pub fn backup(flags: &mut Flags, dependent: &[&str]) -> Result<Option<Backup>, Failure> {
     if !flags.changed(BACKUP_URL.name) {
         let mut names = dependent.iter().chain([&BACKUP_KEY_FILE.name, &BACKUP_CLOUD_METADATA.name]);
         return match names.find(|name| flags.changed(name)) {
@@ -39,6 +41,8 @@ pub fn backup(flags: &Flags, dependent: &[&str]) -> Result<Option<Backup>, Failu
     if flags.changed("snapshot") {
         return Err(Failure::args("give only one of --snapshot and --backup-url"));
     }
+    backup_defaults::fill(flags, BACKUP_KEY_FILE.name, backup_defaults::KEY_FILE)?;
+    backup_defaults::fill(flags, BACKUP_CLOUD_METADATA.name, backup_defaults::CLOUD_METADATA)?;
     let access = vec![
         format!("--key-file={}", flags.text(BACKUP_KEY_FILE.name)),
         format!("--cloud-metadata={}", flags.is_on(BACKUP_CLOUD_METADATA.name)),

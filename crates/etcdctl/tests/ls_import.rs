@@ -106,7 +106,7 @@ fn check_levels(sh: &Shell) {
         {"key": "L3RvcA==", "key_text": "/top", "folder": false},
     ]);
     assert_eq!(sh.json("etcdctl ls /"), json!({"revision": 2, "entries": entries}));
-    sh.check("etcdctl ls -w fields", 4, &["simple or json"]);
+    sh.check("etcdctl ls -w fields", 4, &["-w simple or -w json"]);
     sh.check("etcdctl compact 2; etcdctl ls --rev=1", 1, &["compacted", "a later --rev"]);
 }
 

@@ -6,6 +6,8 @@ mod console;
 mod decode;
 mod diagnosis;
 mod discovery;
+mod environment;
+mod follow;
 mod guides;
 mod input;
 mod lock;

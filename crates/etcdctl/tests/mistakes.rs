@@ -152,7 +152,7 @@ fn wrong_arguments_get_a_next_step() {
         ("put a 1 --ttl=5", "etcdctl lease grant"),
         ("watch a --rev=1", "--rev=3"),
         ("lease revoke 7587883611297437955", "printf %x"),
-        ("member remove m1", "etcdctl member list"),
+        ("member remove m9", "etcdctl member list"),
         ("txn", "an empty line after each"),
         ("export app", "such as apple"),
         ("auth enable", ""),

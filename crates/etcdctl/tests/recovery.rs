@@ -1,4 +1,4 @@
-//! Tests of `member replace` and `endpoint hashkv --explain` with members of Balsa and of Go etcd.
+//! Tests of `member` and `endpoint hashkv --explain` with members of Balsa and of Go etcd.
 #![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use std::io::{BufRead, BufReader};
@@ -222,4 +222,64 @@ fn write_that_made_revisions_drift_is_named() {
     assert_eq!(report["Comparisons"][1]["More"], true);
     left.run("compaction 14");
     assert_eq!(both.differences()["Comparisons"][0]["Scope"], "latest");
+}
+
+fn stop_members_by_name(program: &Path) {
+    let (ctl, mut cluster) = start(program, 3);
+    let peer_url = format!("http://127.0.0.1:{}", cluster::free_port());
+    // The members must have been connected for five seconds.
+    let add = format!("member add m4 --learner --peer-urls={peer_url}");
+    let is_added = || process::run(&mut ctl.command(&add)).is_ok();
+    cluster.members[0].wait_until("the learner", cluster::WAIT_MAX, is_added).unwrap();
+    let learner = ctl.id("unstarted");
+    ctl.check("member remove ", 128, "a member has no name until its first start");
+    ctl.check("member ok-to-stop m4", 128, "no member has the name or ID");
+
+    ctl.check("move-leader m2", 0, &format!("to {}", ctl.id("m2").trim()));
+    for name in ["m1", "m2", &ctl.id("m3"), &learner] {
+        ctl.check(&format!("member ok-to-stop {name}"), 0, "is OK to stop");
+    }
+
+    cluster.members[0].kill();
+    ctl.check("member ok-to-stop m1", 0, "Voters that remain: 2. Quorum: 2.");
+    ctl.check(&format!("member ok-to-stop {learner}"), 0, "m1: no status");
+    let refusal = ctl.check("member ok-to-stop m3 -w json", 1, "m3 is not OK to stop");
+    let refusal: Value = serde_json::from_str(&refusal).unwrap();
+    assert_eq!((&refusal["ok"], &refusal["quorum"]), (&json!(false), &json!(2)));
+    let save = format!("snapshot save {}/db", ctl.dir.path().display());
+    ctl.check(&save, 0, &format!(r#""endpoint":"{}""#, cluster.members[1].endpoint()));
+
+    cluster.members[2].kill();
+    ctl.check("member ok-to-stop m1 --command-timeout=2s", 1, "no leader with a quorum");
+    ctl.check(&format!("{save} --command-timeout=2s"), 5, "no endpoint has a healthy member");
+    cluster.members[1].kill();
+    ctl.check("member ok-to-stop m1", 1, "nothing was checked");
+}
+
+#[test]
+fn member_is_ok_to_stop_only_while_the_others_are_a_quorum() {
+    stop_members_by_name(&balsa());
+}
+
+#[test]
+#[ignore = "external: Go etcd"]
+fn member_is_ok_to_stop_only_while_the_others_are_a_quorum_with_go_etcd() {
+    with_go(stop_members_by_name);
+}
+
+#[test]
+fn members_are_changed_by_name() {
+    let (ctl, cluster) = start(&balsa(), 3);
+    let (id, url) = (ctl.id("m3"), cluster.members[2].peer_url());
+    ctl.run("move-leader m1");
+    ctl.check(&format!("member update m3 --peer-urls={url}"), 0, &format!("{id} updated"));
+    ctl.check("member promote m3", 1, "can only promote a learner");
+    let ctl = Ctl { endpoints: cluster.members[0].endpoint(), ..ctl };
+    let deadline = std::time::Instant::now() + cluster::WAIT_MAX;
+    while process::run(&mut ctl.command("member remove m3")).is_err() {
+        assert!(std::time::Instant::now() < deadline, "m3 is not removed");
+        std::thread::sleep(std::time::Duration::from_millis(200));
+    }
+    assert!(!ctl.run("member list").contains(&id));
+    ctl.check("member ok-to-stop m2", 1, "fewer than three voters");
 }

@@ -83,7 +83,7 @@ async fn write_waits_for_a_server_that_has_stopped_since_the_last_call() {
     let before = bound(address).listen(1).unwrap();
     let (failures, mut failed) = tokio::sync::mpsc::unbounded_channel();
     let on_connection = move |_: &str, event: &client::ConnectionEvent<'_>| {
-        if matches!(event, client::ConnectionEvent::Failed(_)) {
+        if matches!(event, client::ConnectionEvent::Failed(..)) {
             failures.send(()).unwrap();
         }
     };

@@ -91,20 +91,22 @@ async fn serve(Call { mut flags, args, .. }: Call) -> Result<(), Failure> {
     if !args.is_empty() {
         return Err(Failure::args("console command accepts no arguments; use --endpoints or --snapshot"));
     }
+    let is_json = global::is_json(&flags)?;
     let address = listen_address(flags.text("listen"))?;
     let sharing = sharing::from_flags(&flags, address)?;
     let server = listen(&flags, address).await?;
-    let backup = past::backup(&flags, &["since"])?;
+    let backup = past::backup(&mut flags, &["since"])?;
     if let Some(backup) = &backup {
         let _progress = terminal::progress::spinner("listing the backup");
-        backup.check().await?;
+        backup.cluster_ids().await?;
     }
     let has_backup = backup.is_some();
     let past = Past::new(past::registry(&flags), backup, flags.text("since").to_owned());
     let serve = match sharing {
         Some(sharing) => {
             let cluster = connect(&mut flags).await?;
-            println!("{}://{}/", if sharing.tls.is_some() { "https" } else { "http" }, server.address());
+            let scheme = if sharing.tls.is_some() { "https" } else { "http" };
+            print_url(&format!("{scheme}://{}/", server.address()), is_json);
             eprintln!(
                 "The console at this address asks for a login, and {}. Press Ctrl-C to stop it.",
                 mode(&flags)
@@ -116,7 +118,7 @@ async fn serve(Call { mut flags, args, .. }: Call) -> Result<(), Failure> {
                 true => Source::Snapshot(open_snapshot(&flags).await?),
                 false => Source::Cluster(connect(&mut flags).await?),
             };
-            announce(&server, &flags);
+            announce(&server, &flags, is_json);
             server.run(source, past).boxed_local()
         }
     };
@@ -139,9 +141,13 @@ fn mode(flags: &Flags) -> &'static str {
     }
 }
 
+fn print_url(url: &str, is_json: bool) {
+    if is_json { println!("{}", serde_json::json!({"url": url})) } else { println!("{url}") }
+}
+
 /// Prints the address with the token, and opens a browser.
-fn announce(server: &Server, flags: &Flags) {
-    println!("{}", server.url());
+fn announce(server: &Server, flags: &Flags, is_json: bool) {
+    print_url(&server.url(), is_json);
     eprintln!("The console at this address {}. Press Ctrl-C to stop it.", mode(flags));
     if !flags.is_on("no-browser") {
         let url = server.single_use_url();

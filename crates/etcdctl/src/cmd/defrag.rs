@@ -36,6 +36,7 @@ async fn defrag(mut call: Call) -> Result<(), Failure> {
     }
     let session = call.session().await?;
     let mut failed = false;
+    let mut is_denied = false;
     for endpoint in endpoints(&call, &session).await? {
         let start = Instant::now();
         let done = session.client.for_endpoint(&endpoint).defragment(DefragmentRequest {}).await;
@@ -44,10 +45,12 @@ async fn defrag(mut call: Call) -> Result<(), Failure> {
             Ok(_) => println!("Finished defragmenting etcd member[{endpoint}]. took {took}"),
             Err(error) => {
                 failed = true;
+                is_denied |= error.kind() == client::ErrorKind::PermissionDenied;
                 CLUSTER.explain_endpoint(&endpoint, &error);
                 eprintln!("Failed to defragment etcd member[{endpoint}]. took {took}. ({error})");
             }
         }
     }
-    if failed { Err(Failure::silent(code::GENERAL)) } else { Ok(()) }
+    let hint = is_denied.then_some(crate::hints::ROOT_ONLY);
+    if failed { Err(Failure { hint, ..Failure::silent(code::GENERAL) }) } else { Ok(()) }
 }

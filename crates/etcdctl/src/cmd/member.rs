@@ -1,4 +1,6 @@
 //! `etcdctl member`
+pub mod name;
+mod ok_to_stop;
 mod replace;
 
 use cli::Format;
@@ -21,7 +23,7 @@ pub static COMMAND: Command = Command {
     usage: "member",
     group: help::MAINTENANCE,
     about: "Manage the members of the cluster",
-    subcommands: &[&ADD, &LIST, &PROMOTE, &REMOVE, &replace::COMMAND, &UPDATE],
+    subcommands: &[&ADD, &LIST, &ok_to_stop::COMMAND, &PROMOTE, &REMOVE, &replace::COMMAND, &UPDATE],
     ..DEFAULTS
 };
 
@@ -54,14 +56,14 @@ static ADD: Command = Command {
 };
 
 static REMOVE: Command = Command {
-    usage: "remove <memberID>",
+    usage: "remove <name or ID>",
     about: "Remove a member",
     run: Some(|call| Box::pin(remove(call))),
     ..DEFAULTS
 };
 
 static UPDATE: Command = Command {
-    usage: "update <memberID> [options]",
+    usage: "update <name or ID> [options]",
     about: "Replace the peer URLs of a member",
     flags: &[flag("peer-urls", Kind::Text, "", "new peer URLs of the member, comma separated")],
     run: Some(|call| Box::pin(update(call))),
@@ -69,7 +71,7 @@ static UPDATE: Command = Command {
 };
 
 static PROMOTE: Command = Command {
-    usage: "promote <memberID>",
+    usage: "promote <name or ID>",
     about: "Make a learner a voting member",
     run: Some(|call| Box::pin(promote(call))),
     ..DEFAULTS
@@ -114,23 +116,26 @@ fn print_settings(members: &[Member], added: u64, name: &str, urls: &[String]) {
 }
 
 async fn remove(mut call: Call) -> Result<(), Failure> {
-    let id = member_id(&call)?;
+    let given = member_argument(&call)?;
     let session = call.session().await?;
+    let id = member_id(&session.client, &given).await?;
     let response = session.client.member_remove(MemberRemoveRequest { id }).await?;
     session.show(&Output::MemberRemove { id, response: &response })
 }
 
 async fn update(mut call: Call) -> Result<(), Failure> {
-    let id = member_id(&call)?;
-    let request = MemberUpdateRequest { id, peer_ur_ls: peer_urls(&call)? };
+    let given = member_argument(&call)?;
+    let urls = peer_urls(&call)?;
     let session = call.session().await?;
-    let response = session.client.member_update(request).await?;
+    let id = member_id(&session.client, &given).await?;
+    let response = session.client.member_update(MemberUpdateRequest { id, peer_ur_ls: urls }).await?;
     session.show(&Output::MemberUpdate { id, response: &response })
 }
 
 async fn promote(mut call: Call) -> Result<(), Failure> {
-    let id = member_id(&call)?;
+    let given = member_argument(&call)?;
     let session = call.session().await?;
+    let id = member_id(&session.client, &given).await?;
     // The leader only checks the log of the learner. A firewall may hide the learner, so silence does not stop the promotion.
     let state =
         tokio::time::timeout(session.command_timeout / 2, learner_data_state(&session.client, id)).await;
@@ -161,14 +166,15 @@ async fn learner_data_state(client: &Client, id: u64) -> Option<DataState> {
     None
 }
 
-fn member_id(call: &Call) -> Result<u64, Failure> {
+fn member_argument(call: &Call) -> Result<String, Failure> {
     if call.args.len() != 1 {
         return Err(Failure::args("member ID is not provided"));
     }
-    golang::parse_uint(&call.text(0)?, 16).map_err(|error| {
-        Failure::args(format!("bad member ID arg ({error}), expecting ID in Hex"))
-            .with_hint(crate::hints::MEMBER_ID)
-    })
+    call.text(0)
+}
+
+async fn member_id(client: &Client, given: &str) -> Result<u64, Failure> {
+    name::resolve(client, given, |error| format!("bad member ID arg ({error}), expecting ID in Hex")).await
 }
 
 const PEER_URLS: &str =

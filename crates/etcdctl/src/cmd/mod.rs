@@ -2,6 +2,7 @@
 mod alarm;
 mod auth;
 mod check;
+mod clients;
 mod compaction;
 mod completion;
 mod console;
@@ -74,7 +75,9 @@ pub static ROOT: Command = Command {
         &completion::COMMAND,
         &downgrade::COMMAND,
         &options::COMMAND,
+        &diagnostic::STATUS,
         &diagnostic::COMMAND,
+        &clients::COMMAND,
         &debug::COMMAND,
         &top::COMMAND,
         &console::COMMAND,

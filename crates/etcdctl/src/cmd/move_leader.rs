@@ -1,6 +1,7 @@
 //! `etcdctl move-leader`
 use proto::etcdserverpb::{MoveLeaderRequest, StatusRequest};
 
+use super::member::name;
 use crate::call::Call;
 use crate::command::{Command, DEFAULTS};
 use crate::connections::CLUSTER;
@@ -9,7 +10,7 @@ use crate::help;
 use crate::print::Output;
 
 pub static COMMAND: Command = Command {
-    usage: "move-leader <transferee-member-id>",
+    usage: "move-leader <name or ID>",
     group: help::MAINTENANCE,
     about: "Make another member the leader",
     run: Some(|call| Box::pin(move_leader(call))),
@@ -20,8 +21,9 @@ async fn move_leader(mut call: Call) -> Result<(), Failure> {
     if call.args.len() != 1 {
         return Err(Failure::args("move-leader command needs 1 argument"));
     }
-    let target = golang::parse_uint(&call.text(0)?, 16).map_err(Failure::args)?;
+    let given = call.text(0)?;
     let session = call.session().await?;
+    let target = name::resolve(&session.client, &given, |error| error).await?;
     let endpoints = session.client.endpoints().to_vec();
     for endpoint in &endpoints {
         // A failure concerns only this endpoint.

@@ -6,15 +6,19 @@ use std::time::Instant;
 use bytes::Bytes;
 use cli::output::StdoutData;
 use client::Client;
+use diagnosis::members::reason;
+use futures_util::stream::{FuturesOrdered, StreamExt as _};
 use offline::cmd::{restore, snapshot};
 use offline::{SnapshotHash, Writer};
+use proto::etcdserverpb::StatusRequest;
 
 use super::forward;
 use crate::call::Call;
 use crate::command::{Command, DEFAULTS};
+use crate::connections::CLUSTER;
 use crate::failure::{Failure, code};
 use crate::new_file::NewFile;
-use crate::{help, log};
+use crate::{help, log, members};
 
 const CALLER: &str = "cmd/snapshot.rs";
 /// The filename that stands for standard output.
@@ -31,7 +35,7 @@ pub static COMMAND: Command = Command {
 static SAVE: Command = Command {
     usage: "save <filename>",
     about: "Save the data of one member to a file",
-    details: "Save the data of one member to a file.\n\n\
+    details: "Save the data of one member to a file. Among several endpoints, the first healthy voter is used.\n\n\
               The snapshot is written to <filename>.part, which is renamed once its checksum is verified.\n\
               With the filename -, it goes to standard output, and is complete only if the command succeeds.\n\
               etcdctl snapshot save --endpoints=127.0.0.1:2379 /backup/etcd.db",
@@ -83,15 +87,12 @@ async fn save(mut call: Call) -> Result<(), Failure> {
         _ => failure,
     })?;
     let path = call.text(0)?;
-    let endpoints = session.client.endpoints();
-    if endpoints.len() != 1 {
-        let list = endpoints.join(" ");
-        let text = format!("snapshot must be requested to one selected node, not multiple [{list}]");
-        let hint = "name a single member in --endpoints or ETCDCTL_ENDPOINTS";
-        return Err(Failure::new(code::INTERRUPTED, text).with_hint(hint));
-    }
+    let client = match session.client.endpoints() {
+        [_] => session.client,
+        _ => healthy_member(&session.client).await?,
+    };
     let limit = call.flags.changed("command-timeout").then_some(session.command_timeout);
-    let client = session.client.clone().with_timeout(limit);
+    let client = client.with_timeout(limit);
     let new = (path != STDOUT).then(|| NewFile::create(&path)).transpose();
     let new = new.map_err(|failure| failure.with_code(code::INTERRUPTED))?;
     let fetching = async {
@@ -115,6 +116,39 @@ async fn save(mut call: Call) -> Result<(), Failure> {
         println!("Server version {version}");
     }
     Ok(())
+}
+
+/// Returns a client for the first endpoint whose member is up to date and has intact data.
+async fn healthy_member(client: &Client) -> Result<Client, Failure> {
+    let checks = client.endpoints().iter().map(|endpoint| async move {
+        let member = client.for_endpoint(endpoint);
+        check_health(&member).await.map(|()| member).map_err(|problem| format!("{endpoint}: {problem}"))
+    });
+    let mut checks = FuturesOrdered::from_iter(checks);
+    let mut problems = Vec::new();
+    let mut healthy = None;
+    while healthy.is_none()
+        && let Some(result) = checks.next().await
+    {
+        healthy = result.map_err(|problem| problems.push(problem)).ok();
+    }
+    // A later failure does not concern the endpoints that were passed over.
+    CLUSTER.forget();
+
+    healthy.ok_or_else(|| {
+        let text = cli::printable(&format!("no endpoint has a healthy member ({})", problems.join("; ")));
+        let hint = "to save a member's data although it may be stale or damaged, name only that member in --endpoints";
+        Failure::new(code::INTERRUPTED, text).with_hint(hint)
+    })
+}
+
+async fn check_health(member: &Client) -> Result<(), String> {
+    member.check_connection().await.map_err(|error| reason(&error))?;
+    let status = member.status(StatusRequest {}).await.map_err(|error| reason(&error))?;
+    if let Some(problem) = members::status_problem(&status) {
+        return Err(problem.to_owned());
+    }
+    diagnosis::collect::read(member).await.map_err(|error| reason(&error))
 }
 
 /// Downloads the snapshot to `<path>.part`, verifies and syncs the file, and renames it. Returns the storage version of

@@ -7,7 +7,7 @@ use audit::{Hash, verify};
 use bytes::Bytes;
 use cli::failure::{Failure, code};
 use cli::flag::flag;
-use cli::{Flags, Kind};
+use cli::{Flags, Format, Kind};
 
 use crate::{Command, file};
 
@@ -39,6 +39,7 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     if args.is_empty() {
         return Err(Failure::args("audit verify requires at least one argument"));
     }
+    let is_json = Format::from_flags(flags)?.is_json()?;
     let anchor = match flags.text("hash") {
         "" => None,
         text => {
@@ -53,6 +54,17 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
         files.push((path.display().to_string(), BufReader::new(opened)));
     }
     let report = verify(files, anchor).map_err(|error| Failure::new(code::GENERAL, error))?;
+    if is_json {
+        let json = serde_json::json!({
+            "lines": report.lines,
+            "last_line": report.last.seq,
+            "last_hash": report.last.hash.to_string(),
+            "torn_lines": report.torn_lines,
+            "unfinished_bytes": report.unfinished_bytes,
+        });
+        println!("{json}");
+        return Ok(());
+    }
     println!(
         "{} lines are complete and unchanged. Last line: {}, hash {}",
         report.lines, report.last.seq, report.last.hash

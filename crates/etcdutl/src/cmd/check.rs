@@ -38,7 +38,7 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
         _ => return Err(Failure::args("check requires exactly one argument")),
     };
     file::exists(&path)?;
-    let format = Format::from_flags(flags)?;
+    let is_json = Format::from_flags(flags)?.is_json()?;
     let mut report = Report::default();
     if path.is_dir() {
         report.data_dir(&path, flags)?;
@@ -46,12 +46,10 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
         report.snapshot(&path, flags)?;
         report.notes.extend(restore::better_source(&OsDisk, &path, false, 0));
     }
-    match format {
-        Format::Json => println!("{}", printable(&serde_json::to_string(&report)?)),
-        Format::Simple => report.print(),
-        _ => {
-            return Err(Failure::new(code::BAD_FEATURE, "check supports the output formats simple and json"));
-        }
+    if is_json {
+        println!("{}", printable(&serde_json::to_string(&report)?));
+    } else {
+        report.print();
     }
     match report.problems.len() {
         0 => Ok(()),

@@ -9,7 +9,7 @@ mod wal;
 
 use std::io::{self, Write};
 
-use cli::failure::{Failure, code};
+use cli::failure::Failure;
 use cli::flag::{Flag, flag};
 use cli::output::StdoutData;
 use cli::{Flags, Format, Kind};
@@ -56,16 +56,7 @@ struct Printer {
 
 impl Printer {
     fn new(flags: &Flags) -> Result<Printer, Failure> {
-        let is_json = match Format::from_flags(flags)? {
-            Format::Simple => false,
-            Format::Json => true,
-            _ => {
-                return Err(Failure::new(
-                    code::BAD_FEATURE,
-                    "dump supports the output formats simple and json",
-                ));
-            }
-        };
+        let is_json = Format::from_flags(flags)?.is_json()?;
         Ok(Printer { out: io::BufWriter::new(StdoutData), is_json })
     }
 

@@ -93,6 +93,8 @@ fn files_of_a_member_are_checked_and_printed() {
 
     let report = run(etcdutl(), &["audit", "verify", "audit.log"], dir);
     assert!(report.contains("complete and unchanged"), "{report}");
+    let json = &objects("audit verify audit.log", dir)[0];
+    assert!(report.contains(&format!("hash {}", json["last_hash"].as_str().unwrap())), "{json}");
     let text = std::fs::read_to_string(dir.join("audit.log")).unwrap();
     std::fs::write(dir.join("changed.log"), text.replacen("key1", "key2", 1)).unwrap();
     let (_, error, code) = try_run(etcdutl(), &["audit", "verify", "changed.log"], dir);

@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 mod additions;
 mod backup;
+mod backup_defaults;
 mod backup_faults;
 mod backup_fixture;
 mod backup_s3;

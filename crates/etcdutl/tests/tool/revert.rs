@@ -234,6 +234,35 @@ fn backup_is_listed_and_read_without_leaving_files() {
     assert_eq!(sh.run("ls -A tmp"), "");
 }
 
+#[test]
+fn backup_of_the_environment_is_used_only_for_a_time_or_a_compacted_revision() {
+    let store = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", store.path().display());
+    let flags = format!("--backup-url={url} --backup-key-file={BACKUP}/key --backup-interval=1s");
+    let sh = Shell::with(&balsa(), &flags);
+    let with = |url: &str, script: &str| {
+        format!("export ETCDUTL_BACKUP_URL={url} ETCDUTL_BACKUP_KEY_FILE=$BACKUP/key; {script}")
+    };
+    let wait_for = |part: &str| {
+        let found = format!("etcdctl revert a --since=1h | grep '{part}'");
+        sh.run(&with(&url, &format!("for _ in $(seq 300); do {found} && exit; sleep 0.2; done; false")))
+    };
+    wait_for("This covers");
+    sh.run("etcdctl put a 1; etcdctl snapshot save s.db; etcdctl del a; etcdctl put b 1");
+    wait_for("1 deleted");
+
+    sh.check(&with("wrong", "etcdctl revert a"), 0, &["whole history of the cluster"]);
+    sh.check(&with("wrong", "etcdctl revert a --rev=2 --dry-run"), 0, &["revision 2 of the cluster"]);
+    sh.run("etcdctl compact 4");
+    sh.check(&with("wrong", "etcdctl revert a"), 0, &["--since=1h"]);
+    sh.check(&with("wrong", "etcdctl revert a --rev=2 --snapshot=s.db --dry-run"), 0, &["of the snapshot"]);
+    sh.check(&with(&url, "etcdctl revert a --at-time=1m --snapshot=s.db"), 128, &["needs --backup-url"]);
+    sh.check(&with(&url, "etcdctl revert a --at-time=2001-01-01"), 1, &["does not cover"]);
+    let foreign = with("file://$BACKUP/backup", "etcdctl revert a --rev=2 -y");
+    sh.check(&foreign, 1, &["has nothing of the cluster"]);
+    sh.check(&with(&url, "etcdctl revert a --rev=2 -y"), 0, &["revision 2 of the backup", "Reverted 1 key"]);
+}
+
 const DEFINITION: &str = "apiextensions.k8s.io/customresourcedefinitions/apps.example.com";
 const SHOP: &str = "etcdctl revert --kubernetes-namespace=shop";
 

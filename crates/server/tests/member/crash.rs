@@ -39,7 +39,7 @@ async fn until_refused<W: Future<Output = ()>>(endpoint: String, work: impl FnOn
     let (sender, mut refused) = tokio::sync::mpsc::unbounded_channel();
     let mut options = client_options(&endpoint);
     options.on_connection = Some(Arc::new(move |_, event| {
-        if matches!(event, client::ConnectionEvent::Failed(_)) {
+        if matches!(event, client::ConnectionEvent::Failed(..)) {
             let _ = sender.send(());
         }
     }));

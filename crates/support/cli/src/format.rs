@@ -37,6 +37,27 @@ impl Format {
             .find(|format| format.name() == name)
     }
 
+    /// Returns whether a command that prints either text or JSON is to print JSON.
+    ///
+    /// # Errors
+    /// This is another format.
+    pub fn is_json(self) -> Result<bool, Failure> {
+        self.require(&[Format::Simple, Format::Json]).map(|format| format == Format::Json)
+    }
+
+    /// Returns this format if a command supports it.
+    ///
+    /// # Errors
+    /// It is not among the `supported` formats.
+    pub fn require(self, supported: &[Format]) -> Result<Format, Failure> {
+        if supported.contains(&self) {
+            return Ok(self);
+        }
+        let flags = Vec::from_iter(supported.iter().map(|format| format!("-w {}", format.name())));
+        let text = format!("this command has no output format {}; use {}", self.name(), flags.join(" or "));
+        Err(Failure::new(code::BAD_FEATURE, text))
+    }
+
     /// Returns the name, as in the flag.
     #[must_use]
     pub fn name(self) -> &'static str {

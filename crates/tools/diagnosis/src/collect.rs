@@ -158,6 +158,8 @@ pub struct MemberResponses {
     pub details: Value,
     /// `None` for Go etcd, and for users without the role root.
     pub load: Option<usage::Report>,
+    /// The number of client connections. `None` for Go etcd, and for users without the role root.
+    pub connections: Option<usize>,
     /// File names and contents.
     pub pages: Vec<(&'static str, String)>,
     /// How far the clock of the member is ahead of the local one, in seconds.
@@ -172,6 +174,16 @@ impl MemberResponses {
         let id = golang::hex(peer.member.id);
         let peers = self.metrics.as_ref().ok()?.by_label("etcd_network_active_peers", "Remote");
         Some(peers.iter().any(|(remote, active)| *remote == id && *active > 0.0))
+    }
+
+    /// Returns the product and its release, such as `Balsa 0.2.0`.
+    pub fn release(&self) -> String {
+        match self.health().release {
+            release if !release.is_empty() => format!("Balsa {release}"),
+            _ if !self.details.is_null() || self.load.is_some() => "Balsa up to 0.1.7".into(),
+            _ if self.connections.is_some() => "Balsa".into(),
+            _ => format!("etcd {}", self.status.version),
+        }
     }
 
     /// Returns the detailed health page, which is empty for Go etcd.
@@ -242,6 +254,7 @@ async fn collect_public(client: &Client, report: &Report) -> Option<Report> {
             metrics,
             details,
             load,
+            connections: None,
             pages,
             clock_ahead_s,
             certificates,
@@ -320,7 +333,8 @@ async fn query_member(
     // Learners refuse the call.
     let members = if status.is_learner { Vec::new() } else { listed.await.unwrap_or_default().members };
     // Requested before the probes, so that it does not include them.
-    let load = top::report(client).await.ok().flatten();
+    let (load, connections) = tokio::join!(top::report(client), crate::clients::report(client));
+    let (load, connections) = (load.ok().flatten(), connections.ok().flatten());
     let ((mut pages, clock_ahead_s), reads) = tokio::join!(pages(client, id), async {
         if status.is_learner { None } else { Some(probe(|| read(client)).await) }
     });
@@ -344,6 +358,7 @@ async fn query_member(
         metrics,
         details,
         load,
+        connections: connections.map(|report| report.clients.open.len() + report.clients.omitted),
         pages,
         clock_ahead_s,
         certificates,

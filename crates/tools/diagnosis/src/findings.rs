@@ -8,6 +8,7 @@ mod disk;
 mod faults;
 mod free_space;
 mod gaps;
+mod handshakes;
 mod lists;
 mod machines;
 mod members_file;
@@ -17,6 +18,7 @@ mod permissions;
 mod presence;
 mod remedy;
 mod restarts;
+mod retention;
 mod root_password;
 mod service;
 mod shares;
@@ -40,7 +42,8 @@ const QUANTILE: f64 = 0.99;
 const OBSERVATIONS_MIN: f64 = 100.0;
 const QUOTA_SHARE_MAX: f64 = 0.8;
 
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, serde::Serialize)]
+#[serde(rename_all = "lowercase")]
 pub enum Severity {
     /// Requests fail, data is damaged, or the next failure stops the cluster.
     Critical,
@@ -51,7 +54,7 @@ pub enum Severity {
 }
 
 /// A problem and what to do about it.
-#[derive(PartialEq, Eq, Debug)]
+#[derive(PartialEq, Eq, Debug, serde::Serialize)]
 pub struct Finding {
     pub severity: Severity,
     pub problem: String,
@@ -68,6 +71,8 @@ pub fn find(report: &Report) -> Vec<Finding> {
         outage::strays,
         lists::find,
         service::leader,
+        handshakes::peers,
+        handshakes::clients,
         outage::flags,
         members_file::find,
         presence::unreachable,
@@ -86,6 +91,7 @@ pub fn find(report: &Report) -> Vec<Finding> {
         free_space::small_volumes,
         space::quota,
         space::early_compactions,
+        retention::find,
         shares::full_prefixes,
         shares::dominance,
         disk::slow_syncs,
@@ -102,6 +108,7 @@ pub fn find(report: &Report) -> Vec<Finding> {
         root_password::find,
         v2_api::find,
         presence::versions,
+        presence::releases,
         space::unused,
         damage::missing_checksums,
         gaps::member_list_error,

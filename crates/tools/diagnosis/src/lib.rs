@@ -1,4 +1,5 @@
-//! Samples the members of a cluster and finds its problems, for `etcdctl diagnostic`, `debug`, `top` and `console`.
+//! Samples the members of a cluster and finds its problems, for `etcdctl status`, `diagnostic`, `clients`, `debug`, `top`
+//! and `console`.
 //!
 //! This crate is internal to Balsa. Its API may change in any release.
 //!
@@ -9,6 +10,7 @@
 
 mod balancer;
 pub mod changes;
+pub mod clients;
 pub mod collect;
 pub mod error;
 pub mod findings;

@@ -5,6 +5,7 @@
 #[macro_use]
 extern crate cli;
 
+pub mod backup_defaults;
 /// One module per command.
 pub mod cmd {
     pub mod defrag;

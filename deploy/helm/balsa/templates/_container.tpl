@@ -1,3 +1,26 @@
+{{/* The defaults of `etcdutl backup` and `etcdctl revert` in a pod, as JSON. */}}
+{{- define "balsa.backupVariables" -}}
+{{- $variables := dict }}
+{{- if .Values.backup.url }}
+  {{- $_ := set $variables "ETCDUTL_BACKUP_URL" .Values.backup.url }}
+  {{- if not .Values.backup.unencrypted }}
+    {{- $_ := set $variables "ETCDUTL_BACKUP_KEY_FILE" "/etc/etcd/backup/key" }}
+  {{- end }}
+  {{- /* The tools may use the cloud's identity only if the member may. */}}
+  {{- range .Values.extraArgs }}
+    {{- if regexMatch "^--?backup-cloud-metadata(=|$)" (toString .) }}
+      {{- $_ := set $variables "ETCDUTL_BACKUP_CLOUD_METADATA" (regexReplaceAll "^[^=]*=?" . "" | default "true") }}
+    {{- end }}
+  {{- end }}
+  {{- range .Values.extraEnv }}
+    {{- if and (eq .name "ETCD_BACKUP_CLOUD_METADATA") .value }}
+      {{- $_ := set $variables "ETCDUTL_BACKUP_CLOUD_METADATA" .value }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- toJson $variables }}
+{{- end }}
+
 {{- define "balsa.container" -}}
 {{- $scheme := include "balsa.scheme" . }}
 {{- /* In a copy of these manifests in another namespace, the URL differs from the stored one, so the member waits. */}}
@@ -94,6 +117,13 @@ env:
         key: password
   {{- end }}
   {{- /* Server-side apply rejects a variable that is defined twice. */}}
+  {{- $backup := include "balsa.backupVariables" . | fromJson }}
+  {{- range .Values.extraEnv }}
+  {{- $_ := unset $backup .name }}
+  {{- end }}
+  {{- range $name, $value := $backup }}
+  - {name: {{ $name }}, value: {{ quote $value }}}
+  {{- end }}
   {{- range .Values.extraEnv }}
   {{- if ne .name "POD_NAMESPACE" }}
   {{- list . | toYaml | nindent 2 }}

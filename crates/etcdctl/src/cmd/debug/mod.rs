@@ -5,13 +5,14 @@ mod view;
 use std::io::IsTerminal;
 use std::time::Duration;
 
+use cli::Format;
 use diagnosis::sample::Sampler;
 
 use crate::call::Call;
 use crate::command::{Command, DEFAULTS};
 use crate::failure::Failure;
 use crate::flag::{Kind, flag};
-use crate::{help, members};
+use crate::{global, help, members};
 use view::View;
 
 pub static COMMAND: Command = Command {
@@ -50,6 +51,7 @@ async fn debug(mut call: Call) -> Result<(), Failure> {
     if !call.args.is_empty() {
         return Err(Failure::args("debug command accepts no arguments"));
     }
+    global::format(&call.flags)?.require(&[Format::Simple])?;
     let interval = members::interval(&call.flags)?;
     let (client, _) = members::connect(&mut call).await?;
     let client = client.with_timeout(Some(members::sample_timeout(&call.flags)));

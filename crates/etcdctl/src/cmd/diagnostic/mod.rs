@@ -1,5 +1,7 @@
-//! `etcdctl diagnostic`: reports the problems of a cluster, and saves the responses of its members.
+//! `etcdctl diagnostic` reports the problems of a cluster, and saves the responses of its members. `status` is its short form.
 mod archive;
+mod overview;
+mod status;
 mod summary;
 
 use diagnosis::collect::{self, HASH_TIMEOUT};
@@ -11,6 +13,8 @@ use crate::failure::{Failure, code};
 use crate::flag::{Kind, flag};
 use crate::new_file::NewFile;
 use crate::{help, members};
+use overview::Overview;
+pub use status::COMMAND as STATUS;
 
 pub static COMMAND: Command = Command {
     usage: "diagnostic",
@@ -50,6 +54,7 @@ async fn diagnose(mut call: Call) -> Result<(), Failure> {
         return Err(Failure::args("diagnostic command accepts no arguments"));
     }
     let connection = crate::global::repeat(&call.flags);
+    let is_json = crate::global::is_json(&call.flags)?;
     let (client, login_error) = members::connect(&mut call).await?;
     let path = call.flags.text("output-file");
     let failed = |text: String| Failure::new(code::GENERAL, text);
@@ -66,7 +71,8 @@ async fn diagnose(mut call: Call) -> Result<(), Failure> {
     drop(progress);
     report.connection = connection;
     let found = findings::find(&report);
-    let summary = summary::text(&report, &found);
+    let summary =
+        if is_json { Overview::new(&report, &found).json()? + "\n" } else { summary::text(&report, &found) };
     // The summary is shown even if the file cannot be written.
     let saved = file.map(|file| {
         report.hide_prefixes();
@@ -75,7 +81,9 @@ async fn diagnose(mut call: Call) -> Result<(), Failure> {
     print!("{summary}");
     if let Some(saved) = saved {
         saved.map_err(failed)?;
-        println!("\nAll responses saved at {path}");
+        if !is_json {
+            println!("\nAll responses saved at {path}");
+        }
     }
     if call.flags.is_on("fail-on-critical")
         && found.iter().any(|finding| finding.severity == Severity::Critical)

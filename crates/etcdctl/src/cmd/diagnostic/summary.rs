@@ -26,13 +26,11 @@ fn lines(report: &Report, findings: &[Finding]) -> Vec<String> {
         count => format!("{count} findings, most severe first:"),
     });
     for (at, finding) in findings.iter().enumerate() {
-        let severity = match finding.severity {
-            Severity::Critical => "CRITICAL",
-            Severity::Warning => "WARNING",
-            Severity::Note => "NOTE",
+        let advice = match findings[..at].iter().position(|earlier| earlier.advice == finding.advice) {
+            Some(earlier) => format!("See finding {}.", earlier + 1),
+            None => finding.advice.clone(),
         };
-        let problem = format!("{}. {severity}: {}", at + 1, finding.problem);
-        lines.extend([String::new(), problem, format!("   {}", finding.advice)]);
+        lines.extend([String::new(), headline((at, finding)), format!("   {advice}")]);
     }
     let rows: Vec<Vec<String>> = report.members.iter().map(|member| row(report, member)).collect();
     lines.push(String::new());
@@ -46,8 +44,18 @@ fn lines(report: &Report, findings: &[Finding]) -> Vec<String> {
     lines
 }
 
+/// Returns the first line of the finding at a position.
+pub fn headline((at, finding): (usize, &Finding)) -> String {
+    let severity = match finding.severity {
+        Severity::Critical => "CRITICAL",
+        Severity::Warning => "WARNING",
+        Severity::Note => "NOTE",
+    };
+    format!("{}. {severity}: {}", at + 1, finding.problem)
+}
+
 /// Returns what the table shows instead of the role of a member that has not responded.
-fn absence(report: &Report, member: &MemberReport) -> &'static str {
+pub fn absence(report: &Report, member: &MemberReport) -> &'static str {
     let survey = &report.survey;
     if member.is_refused() {
         "refused"
@@ -81,7 +89,11 @@ fn row(report: &Report, member: &MemberReport) -> Vec<String> {
     };
     let cells = [
         role.to_owned(),
-        status.version.clone(),
+        if responses.details.is_null() {
+            status.version.clone()
+        } else {
+            format!("{} ({})", status.version, responses.release())
+        },
         size(status.db_size),
         size(status.db_size_in_use),
         quota_share(responses).map_or("-".to_owned(), |share| format!("{:.0} %", share * 100.0)),

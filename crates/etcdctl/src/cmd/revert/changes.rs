@@ -96,10 +96,11 @@ async fn read_cluster(revert: &Revert, groups: &mut Groups) -> Result<String, Fa
     Ok(match groups.read_cluster(&revert.client, since).await.map_err(explain)? {
         (read, true) => format!("Changes before revision {} are not listed; see --since.", read.start()),
         (read, false) if *read.start() > 2 => {
-            format!(
-                "Changes before revision {} have been compacted; for those, use --backup-url or --snapshot.",
-                read.start()
-            )
+            let advice = match super::backup::has_default(&revert.flags)? {
+                true => "add a time, such as --since=1h, which reads the backup",
+                false => "use --backup-url or --snapshot",
+            };
+            format!("Changes before revision {} have been compacted; for those, {advice}.", read.start())
         }
         _ => "This is the whole history of the cluster.".into(),
     })

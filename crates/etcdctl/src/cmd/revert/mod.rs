@@ -1,9 +1,8 @@
 //! `etcdctl revert`: brings keys back to an earlier state.
+mod backup;
 mod changes;
 mod moment;
 mod write;
-
-use std::io::IsTerminal;
 
 use bulk::{Backup, Error, Keys, Options, Plan, Selection, shell_word};
 use bytes::Bytes;
@@ -30,8 +29,9 @@ pub static COMMAND: Command = Command {
               etcdctl revert app/ --prefix\n  \
               etcdctl revert app/ --prefix --rev=120\n  \
               etcdctl revert app/config --snapshot=backup.db --overwrite\n  \
-              etcdctl revert --kubernetes-namespace=shop --at-time=\"15m ago\" \\\n    \
-              --backup-url=s3://bucket/prod --backup-key-file=backup.key\n\n\
+              etcdctl revert --kubernetes-namespace=shop --at-time=\"15m ago\"\n\n\
+              A time or a compacted revision needs the continuous backup. The defaults of --backup-url and\n\
+              --backup-key-file are then ETCDUTL_BACKUP_URL and ETCDUTL_BACKUP_KEY_FILE.\n\n\
               A key that changes after the preview is left alone. To finish an interrupted run, run it again.\n\
               -w json lists all keys. -w yaml writes nothing to the cluster, and prints Kubernetes objects for\n\
               `kubectl apply` instead.",
@@ -116,8 +116,9 @@ async fn run(Call { mut flags, args, .. }: Call) -> Result<(), Failure> {
     if is_yaml && flags.is_on("delete") {
         return Err(Failure::args("a file for `kubectl apply` cannot delete; leave out --delete or -w yaml"));
     }
-    let revert = Revert::connect(flags, &args).await?;
+    let mut revert = Revert::connect(flags, &args).await?;
     let mut signals = Signals::with_hangup()?;
+    unless_interrupted(&mut signals, backup::use_default(&mut revert)).await?;
     if !has_moment {
         return unless_interrupted(&mut signals, changes::list(&revert)).await;
     }
@@ -144,11 +145,10 @@ async fn unless_interrupted<T>(
 impl Revert {
     async fn connect(mut flags: Flags, args: &[Bytes]) -> Result<Revert, Failure> {
         let selection = Selection { keys: keys(&flags, args)?, registry: past::registry(&flags) };
-        let backup = past::backup(&flags, &["at-time", "at-index", "timeline"])?
-            .map(|backup| Backup { shares_stderr: std::io::stderr().is_terminal(), ..backup });
+        let backup = if backup::has_default(&flags)? { None } else { backup::of_flags(&mut flags)? };
         let connection = global::repeat(&flags);
         let Global { style, options, command_timeout } = Global::resolve(&mut flags, "client", false).await?;
-        if matches!(style.format, Format::Fields | Format::Protobuf) {
+        if !matches!(style.format, Format::Simple | Format::Json) {
             return Err(Failure::new(
                 code::BAD_FEATURE,
                 "unsupported output format; use simple, json or yaml",

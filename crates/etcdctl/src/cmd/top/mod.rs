@@ -4,7 +4,7 @@ mod view;
 
 use std::io::IsTerminal;
 
-use cli::{Format, printable};
+use cli::printable;
 use diagnosis::sample::Sampler;
 use diagnosis::top::{Denied, Source};
 
@@ -12,7 +12,7 @@ use crate::call::Call;
 use crate::command::{Command, DEFAULTS};
 use crate::failure::{Failure, code};
 use crate::flag::{Kind, flag, values};
-use crate::{help, members};
+use crate::{global, help, members};
 use view::{ORDERS, Order};
 
 pub static COMMAND: Command = Command {
@@ -72,17 +72,8 @@ async fn top(mut call: Call) -> Result<(), Failure> {
         0 => usize::MAX,
         limit => usize::try_from(limit).map_err(|_| Failure::args("--limit must not be negative"))?,
     };
+    let is_json = global::is_json(&call.flags)?;
     let (client, login_error) = members::connect(&mut call).await?;
-    let is_json = match Format::from_flags(&call.flags)? {
-        Format::Json => true,
-        Format::Simple | Format::Table => false,
-        _ => {
-            return Err(Failure::new(
-                code::BAD_FEATURE,
-                "top has no such output format; use -w simple or -w json",
-            ));
-        }
-    };
     let client = client.with_timeout(Some(members::sample_timeout(&call.flags)));
     let mut sampler = Sampler::new(client, call.flags.list("metrics-url"), false);
     let failed = |text: String| Failure::new(code::GENERAL, printable(&text));

@@ -18,7 +18,7 @@ use crate::Command;
 const KEYS_MAX: usize = 3;
 
 pub static COMMAND: Command = Command {
-    usage: "log <url>",
+    usage: "log [url]",
     about: "Prints which keys changed when, without their values",
     flags: &[
         flag(
@@ -41,7 +41,7 @@ pub static COMMAND: Command = Command {
 };
 
 fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
-    let [url] = args else { return Err(Failure::args("backup log requires the URL of the backup")) };
+    let (flags, url) = &super::locate(flags, args)?;
     let (is_json, prefix) = (wants_json(flags)?, flags.text("prefix").as_bytes());
     let since_ms = if flags.changed("since") { moment::time_ms(flags, "since")? } else { 0 };
     let backup = Backup::open(flags, url)?.usable()?;

@@ -15,7 +15,7 @@ use super::{Backup, moment, wants_json, work};
 use crate::{Command, file};
 
 pub static COMMAND: Command = Command {
-    usage: "export <url> <filename>",
+    usage: "export [url] <filename>",
     about: "Writes the state at a point in time as an ordinary snapshot",
     flags: moment::FLAGS,
     run: Some(run),
@@ -23,7 +23,11 @@ pub static COMMAND: Command = Command {
 };
 
 fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
-    let [url, name] = args else { return Err(Failure::args("backup export requires a URL and a file name")) };
+    let is_file_name = |arg: &Bytes| !String::from_utf8_lossy(arg).contains("://");
+    let Some((name, before)) = args.split_last().filter(|(name, _)| is_file_name(name)) else {
+        return Err(Failure::args("backup export requires the name of a new file as its last argument"));
+    };
+    let (flags, url) = &super::locate(flags, before)?;
     let (is_json, target, path) = (wants_json(flags)?, moment::target(flags)?, file::path(name));
     if path.exists() {
         return Err(Failure::args(format!("{} exists; remove it or choose another name", path.display())));

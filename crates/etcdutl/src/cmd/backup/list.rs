@@ -2,23 +2,26 @@
 
 use backup::Span;
 use bytes::Bytes;
-use cli::{Failure, Flags};
+use cli::output::Stdout;
+use cli::{Failure, Flags, Format};
 use serde_json::{Value, json};
 
+use super::Backup;
 use super::moment::{to_json, utc};
-use super::{Backup, wants_json};
 use crate::Command;
 
+const HEADINGS: [&str; 8] = ["TIMELINE", "CLUSTER", "FROM", "TO", "REVISIONS", "INDEXES", "BASES", "TERM"];
+
 pub static COMMAND: Command = Command {
-    usage: "list <url>",
+    usage: "list [url]",
     about: "Prints the spans of time and revisions that can be restored",
     run: Some(run),
     ..Command::DEFAULTS
 };
 
 fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
-    let [url] = args else { return Err(Failure::args("backup list requires the URL of the backup")) };
-    let is_json = wants_json(flags)?;
+    let (flags, url) = &super::locate(flags, args)?;
+    let format = Format::from_flags(flags)?.require(&[Format::Simple, Format::Json, Format::Table])?;
     let spans = Backup::open(flags, url)?.usable()?.catalog.spans;
     let object = |span: &Span| {
         json!({
@@ -29,14 +32,19 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
             "bases": span.base_count(),
         })
     };
-    match is_json {
-        true => println!("{}", Value::from_iter(spans.iter().map(object))),
-        false => print!("{}", columns(&spans)),
+    match format {
+        Format::Json => println!("{}", Value::from_iter(spans.iter().map(object))),
+        Format::Table => terminal::table::draw(&HEADINGS, &rows(&spans), &mut Stdout)?,
+        _ => print!("{}", columns(&spans)),
     }
     Ok(())
 }
 
 pub fn columns(spans: &[Span]) -> String {
+    terminal::table::columns(&HEADINGS, &rows(spans))
+}
+
+fn rows(spans: &[Span]) -> Vec<Vec<String>> {
     let row = |span @ Span { first, last, .. }: &Span| {
         vec![
             span.timeline.to_string(),
@@ -49,6 +57,5 @@ pub fn columns(spans: &[Span]) -> String {
             last.term.to_string(),
         ]
     };
-    let headings = ["TIMELINE", "CLUSTER", "FROM", "TO", "REVISIONS", "INDEXES", "BASES", "TERM"];
-    terminal::table::columns(&headings, &Vec::from_iter(spans.iter().map(row)))
+    spans.iter().map(row).collect()
 }

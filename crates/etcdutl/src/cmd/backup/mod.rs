@@ -20,6 +20,7 @@ use cli::flag::{Flag, flag};
 use cli::stdio::Blocking;
 use cli::{Flags, Format, Kind, printable};
 use objects::{Environment, Remote};
+use offline::backup_defaults;
 use terminal::progress;
 
 use crate::Command;
@@ -27,6 +28,9 @@ use crate::Command;
 pub static COMMAND: Command = Command {
     usage: "backup <subcommand>",
     about: "Inspects and restores continuous backups (point-in-time recovery)",
+    details: "Inspects and restores continuous backups (point-in-time recovery).\n\n\
+              The defaults of the URL, --key-file and --cloud-metadata are ETCDUTL_BACKUP_URL,\n\
+              ETCDUTL_BACKUP_KEY_FILE and ETCDUTL_BACKUP_CLOUD_METADATA.",
     shared: ACCESS_FLAGS,
     subcommands: &[
         &export::COMMAND,
@@ -153,11 +157,24 @@ fn note_retired(timelines: &BTreeSet<u64>) {
 
 /// Returns whether the output is JSON instead of text.
 pub(super) fn wants_json(flags: &Flags) -> Result<bool, Failure> {
-    match Format::from_flags(flags)? {
-        Format::Json => Ok(true),
-        Format::Simple | Format::Table => Ok(false),
-        _ => Err(Failure::new(code::BAD_FEATURE, "unsupported output format; use simple or json")),
-    }
+    Format::from_flags(flags)?.is_json()
+}
+
+/// Returns the URL in `args` or else in the environment, and the flags with the environment's defaults for access.
+fn locate(flags: &Flags, args: &[Bytes]) -> Result<(Flags, Bytes), Failure> {
+    let url = match args {
+        [url] => Some(url.clone()),
+        [] => backup_defaults::value(backup_defaults::URL)?.map(Bytes::from),
+        _ => return Err(Failure::args("too many arguments; give at most the URL of the backup")),
+    };
+    let url = url.ok_or_else(|| {
+        Failure::args(format!("give the URL of the backup, or set {}", backup_defaults::URL))
+    })?;
+
+    let mut flags = flags.clone();
+    backup_defaults::fill(&mut flags, KEY_FILE.name, backup_defaults::KEY_FILE)?;
+    backup_defaults::fill(&mut flags, CLOUD_METADATA.name, backup_defaults::CLOUD_METADATA)?;
+    Ok((flags, url))
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ use crate::{Command, file};
 const BUMP_UNIT: u64 = restore::REVISION_BUMP;
 
 pub static COMMAND: Command = Command {
-    usage: "restore <url> --data-dir {output dir} [options]",
+    usage: "restore [url] --data-dir {output dir} [options]",
     about: "Creates the data directory of a member for point-in-time recovery",
     details: "Creates the data directory of a member for point-in-time recovery.\n\n\
               By default, the revision is raised above all revisions in the backup and marked as compacted.\n\
@@ -29,10 +29,10 @@ pub static COMMAND: Command = Command {
 
 fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     let (flags, settings) = &offline::settings::complete(flags)?;
-    let url = &match (args, settings.get("backup-url")) {
-        ([url], _) => url.clone(),
-        ([], Some(url)) => url.to_owned().into(),
-        _ => return Err(Failure::args("backup restore requires the URL of the backup")),
+    let (flags, url) = &match (args, settings.get("backup-url")) {
+        // The member's own backup gets no key from the environment, because it may be unencrypted.
+        ([], Some(url)) => (flags.clone(), url.to_owned().into()),
+        _ => super::locate(flags, args)?,
     };
     let (is_json, target) = (wants_json(flags)?, moment::target(flags)?);
     let mut options = options(file::path(url), flags, settings)?;

@@ -11,7 +11,7 @@ use super::{Backup, TIMELINE, moment, note_retired, wants_json, work};
 use crate::Command;
 
 pub static COMMAND: Command = Command {
-    usage: "verify <url>",
+    usage: "verify [url]",
     about: "Restores the latest state in TMPDIR, and compares all bases with the replayed log",
     flags: &[TIMELINE],
     run: Some(run),
@@ -22,7 +22,7 @@ pub static COMMAND: Command = Command {
 const RESTORE_ATTEMPTS: u32 = 3;
 
 fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
-    let [url] = args else { return Err(Failure::args("backup verify requires the URL of the backup")) };
+    let (flags, url) = &super::locate(flags, args)?;
     let (is_json, mut backup) = (wants_json(flags)?, Backup::open(flags, url)?);
     let timeline = flags.changed("timeline").then(|| flags.uint("timeline"));
     if let Some(timeline) = timeline {

@@ -71,9 +71,13 @@ impl Exchange {
         self.refuse_returned_members(&flags.list("lost"))?;
         let database = self.unused_database()?;
         self.finish(database)?;
-        println!(
-            "Finished the work of an interrupted run. If the other members are still down, start this one with its usual flags."
-        );
+        if cli::Format::from_flags(flags)?.is_json()? {
+            println!("{}", serde_json::json!({"finished_interrupted_run": true}));
+        } else {
+            println!(
+                "Finished the work of an interrupted run. If the other members are still down, start this one with its usual flags."
+            );
+        }
         Ok(true)
     }
 

@@ -46,6 +46,22 @@ fn is_listening(member: &Member) -> Result<bool, String> {
     Ok(false)
 }
 
+/// Returns the member with the hexadecimal ID `given`, or else the one with that name. An unknown word is no error,
+/// because it may name a member that only the backup knows.
+fn find_id(members: &store::Members, given: &str) -> Result<Option<u64>, Failure> {
+    let all = || members.list.values();
+    let id = golang::parse_uint(given, 16).ok();
+    if all().any(|member| Some(member.id) == id) {
+        return Ok(id);
+    }
+    let named = Vec::from_iter(all().filter(|member| !given.is_empty() && member.name == given));
+    if named.len() > 1 {
+        let named = Vec::from_iter(named.into_iter().map(describe)).join(", ");
+        return Err(Failure::args(format!("a name in --lost is ambiguous: {named}; give an ID")));
+    }
+    Ok(named.first().map(|member| member.id))
+}
+
 /// Fails unless all `members` but `own` are known to be down.
 pub fn refuse_living_quorum(
     members: &store::Members,
@@ -53,16 +69,19 @@ pub fn refuse_living_quorum(
     lost: &[String],
 ) -> Result<(), Failure> {
     let _progress = terminal::progress::spinner("calling the other members");
-    let is_lost = |member: &Member| lost.contains(&member.name) || lost.contains(&golang::hex(member.id));
+    let lost = lost.iter().map(|given| find_id(members, given)).collect::<Result<Vec<_>, _>>()?;
+    let is_lost = |member: &Member| lost.contains(&Some(member.id));
     let mut living = Vec::new();
     // etcd 3.5 can store voters as learners, so all members count.
     for other in members.list.values().filter(|other| Some(other.id) != own && !is_lost(other)) {
         let unknown = |error: String| {
+            let is_plain = other.name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
+            let is_unique = find_id(members, &other.name) == Ok(Some(other.id));
+            let word = if is_plain && is_unique { other.name.clone() } else { golang::hex(other.id) };
             failure(format!(
-                "cannot tell whether {} runs: {}. If it is lost, add --lost={:x}",
+                "cannot tell whether {} runs: {}. If it is lost, add --lost={word}",
                 describe(other),
                 error.escape_debug(),
-                other.id
             ))
         };
         living.extend(is_listening(other).map_err(unknown)?.then(|| describe(other)));
@@ -113,5 +132,21 @@ pub fn exclude(survivor: Survivor) -> restore::Identity {
         member: Member { is_learner: false, ..survivor.member },
         cluster_id: survivor.cluster_id,
         removed,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn id_wins_over_a_name_and_an_ambiguous_name_is_refused() {
+        let list = [(1, "a"), (0xa, "m2"), (2, ""), (3, "twin"), (4, "twin")]
+            .map(|(id, name)| (id, Member { id, name: name.to_owned(), ..Member::default() }));
+        let members = store::Members { list: list.into(), ..Default::default() };
+        for (given, expected) in [("a", Some(0xa)), ("m2", Some(0xa)), ("", None), ("all", None)] {
+            assert_eq!(find_id(&members, given), Ok(expected), "{given}");
+        }
+        assert!(find_id(&members, "twin").is_err());
     }
 }

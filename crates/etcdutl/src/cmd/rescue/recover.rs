@@ -100,7 +100,7 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
          Start the member with its usual flags. Then grow to three members, one at a time:\n  \
          etcdctl member add NAME --learner --peer-urls=URL\n  \
          start it with an empty data directory and --wal-dir, and the settings that this prints\n  \
-         etcdctl member promote ID\n\
+         etcdctl member promote NAME\n\
          To go back instead, stop the member, and put {} in the place of {}.",
         kept.join("member").display(),
         dir.join("member").display()

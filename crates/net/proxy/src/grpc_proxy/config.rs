@@ -176,7 +176,7 @@ fn connection_logger() -> Arc<ConnectionCallback> {
             failures.lock().remove(endpoint);
             logging::info!("connected to endpoint", "endpoint" = endpoint);
         }
-        ConnectionEvent::Failed(reason) => {
+        ConnectionEvent::Failed(_, reason) => {
             if failures.lock().insert(endpoint.to_owned(), (*reason).to_owned()).as_deref() != Some(*reason) {
                 logging::warning!("failed to connect to endpoint", "endpoint" = endpoint, "error" = *reason);
             }

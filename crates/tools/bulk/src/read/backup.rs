@@ -43,6 +43,12 @@ pub struct Exported {
     pub remarks: String,
 }
 
+/// A span of `etcdutl backup list`.
+#[derive(Deserialize)]
+struct Listed {
+    cluster_id: String,
+}
+
 /// A line of `etcdutl backup log`.
 #[derive(Deserialize)]
 struct Logged {
@@ -88,9 +94,11 @@ impl Backup {
         run(&mut self.command("log", flags, dir.path()), convert).await
     }
 
-    /// Checks that the backup can be read.
-    pub async fn check(&self) -> Result<()> {
-        run(&mut self.command("list", &[], private_dir()?.path()), drop::<serde_json::Value>).await.map(drop)
+    /// Returns the hexadecimal IDs of the clusters whose history can be restored.
+    pub async fn cluster_ids(&self) -> Result<Vec<String>> {
+        let mut spans = Vec::<Listed>::new();
+        run(&mut self.command("list", &[], private_dir()?.path()), |line| spans = line).await?;
+        Ok(spans.into_iter().map(|span| span.cluster_id).collect())
     }
 
     fn command(&self, name: &str, flags: &[String], dir: &Path) -> Command {

@@ -20,12 +20,22 @@ pub(super) fn failures(report: &Report) -> Vec<Finding> {
         let what = match metrics.sum("balsa_backup_lag_seconds")? {
             lag_s if lag_s > BACKUP_LAG_MAX_S => format!("is {lag_s:.0} s behind"),
             _ if metrics.sum("balsa_backup_base_overdue") > Some(0.0) => "completes no new base".into(),
-            _ if metrics.sum("balsa_backup_problem")? > 0.0 => "fails, is broken or is not shared".into(),
+            _ if metrics.sum("balsa_backup_problem")? > 0.0 => "has a problem".into(),
             _ => return None,
         };
-        Some(finding(Warning, format!("{} reports that the backup {what}.", member.name), advice))
+        let problem =
+            format!("{} reports that the backup {what}{}.", member.name, cause(&responses.details["backup"]));
+        Some(finding(Warning, problem, advice))
     });
     lagging.collect()
+}
+
+/// Returns what a member knows about the cause, after a colon.
+fn cause(backup: &Value) -> String {
+    backup["error"]
+        .as_str()
+        .or(backup["problem"].as_str())
+        .map_or(String::new(), |cause| format!(": {cause}"))
 }
 
 /// One member that uploads is enough.
@@ -38,7 +48,10 @@ fn stopped_uploads(report: &Report) -> Option<Finding> {
     let lag_s = backup["lag_seconds"].as_f64()?;
     Some(finding(
         Critical,
-        format!("The uploads of the backup have stopped. It lacks the writes of the last {lag_s:.0} s."),
+        format!(
+            "The uploads of the backup have stopped{}. It lacks the writes of the last {lag_s:.0} s.",
+            cause(backup)
+        ),
         format!("Look for \"backup\" in the log of {}. Save a snapshot meanwhile.", member.name),
     ))
 }

@@ -34,8 +34,8 @@ pub(super) fn slow_syncs(report: &Report) -> Vec<Finding> {
         above_limit(responses, COMMITS, COMMIT_MAX_S, &recent, recent.above_25_ms)
     });
     let parts = [
-        syncs.map(|list| format!("1 % of the syncs of the log take longer than 10 ms: {list}.")),
-        commits.map(|list| format!("1 % of the database's commits take longer than 25 ms: {list}.")),
+        syncs.map(|list| format!("Too many syncs of the log take longer than 10 ms: {list}.")),
+        commits.map(|list| format!("Too many of the database's commits take longer than 25 ms: {list}.")),
     ];
     let slow: Vec<String> = parts.into_iter().flatten().collect();
     if slow.is_empty() {
@@ -53,7 +53,7 @@ fn above_limit(
     slow: Option<u32>,
 ) -> Option<String> {
     if responses.details.is_null() {
-        return quantile_above(responses, histogram, max_s);
+        return quantile_above(responses, histogram, max_s).map(|p99| format!("99th percentile {p99}"));
     }
     if slow_recent_syncs(responses).is_some() {
         return None;

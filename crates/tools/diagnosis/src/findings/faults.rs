@@ -2,7 +2,7 @@
 use usage::health::Fault;
 
 use super::restarts::has_seen_restart;
-use super::{Critical, Finding, Warning, finding, responding};
+use super::{Critical, Finding, Warning, finding, handshakes, responding};
 use crate::collect::{MemberReport, MemberResponses, Report};
 
 /// A member's own advice begins with the case of different clusters, which this report has ruled out.
@@ -68,6 +68,8 @@ fn describe(report: &Report, member: &MemberReport, fault: &Fault) -> Option<Fin
                 fault.advice.as_str(),
             ));
         }
+        ("peer_tls", _) => return None,
+        (_, Some(peer)) if !is_sick && handshakes::fails_between(member, peer) => return None,
         ("lagging_peer", Some(peer)) if lacks_room(peer) => return None,
         (_, Some(peer)) if is_sick => format!("{name} cannot serve: {text} ({}).", peer.name),
         _ if is_sick => format!("{name} cannot serve: {text}."),

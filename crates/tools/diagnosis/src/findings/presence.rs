@@ -6,7 +6,7 @@ use super::{
     Critical, Finding, Note, Warning, damage, finding, is_explained, list_matching_members, outage, quorum,
     responding,
 };
-use crate::collect::{MemberReport, Report};
+use crate::collect::{MemberReport, MemberResponses, Report};
 
 pub(super) fn unreachable(report: &Report) -> Vec<Finding> {
     let is_expected = |member: &&MemberReport| {
@@ -82,4 +82,12 @@ pub(super) fn versions(report: &Report) -> Vec<Finding> {
     let problem = list.map(|list| format!("Members have different versions: {list}."));
     let advice = "Finish the upgrade. Until then, the cluster only has the features of the oldest version.";
     problem.map(|problem| finding(Note, problem, advice)).into_iter().collect()
+}
+
+pub(super) fn releases(report: &Report) -> Vec<Finding> {
+    let release = |responses: &MemberResponses| (!responses.details.is_null()).then(|| responses.release());
+    let releases = BTreeSet::from_iter(responding(report).filter_map(|(_, responses)| release(responses)));
+    let list = list_matching_members(report, release).filter(|_| releases.len() > 1);
+    let problem = list.map(|list| format!("Members run different releases: {list}."));
+    Vec::from_iter(problem.map(|problem| finding(Note, problem, "Finish the upgrade, one member at a time.")))
 }

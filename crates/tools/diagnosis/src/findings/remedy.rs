@@ -157,7 +157,7 @@ impl Remedy {
             }
             Remedy::AddAgain { names, .. } => format!(
                 "Add {names}, one at a time: run `etcdctl member add NAME --learner --peer-urls=URL`, start the member with the \
-                 printed settings, and run `etcdctl member promote ID`."
+                 printed settings, and run `etcdctl member promote NAME`."
             ),
         }
     }

@@ -30,6 +30,7 @@ fn member(id: u64) -> MemberReport {
     let responses = MemberResponses {
         members: (1..=3).map(|id| Member { id, ..Member::default() }).collect(),
         status,
+        connections: None,
         hash: Some(Ok(HashKvResponse { hash: 7, ..HashKvResponse::default() })),
         reads: Some(Latency { took: vec![Duration::from_millis(1)], error: None }),
         writes: None,
@@ -97,9 +98,55 @@ fn backup_of_another_history_is_found() {
 }
 
 #[test]
+fn backup_that_fails_is_reported_with_its_cause() {
+    let found = findings_after_response(|responses| {
+        responses.metrics = Ok(Metrics::parse("balsa_backup_lag_seconds 0\nbalsa_backup_problem 1"));
+        responses.details =
+            serde_json::json!({"backup": {"problem": "see the log", "error": "permission is denied"}});
+    });
+    assert_eq!(found, "Warning: m3 reports that the backup has a problem: permission is denied.\n");
+}
+
+#[test]
+fn only_failed_handshakes_that_last_are_found() {
+    let found = |count: u64, last_s_ago: u64| {
+        let failed =
+            serde_json::json!([{"reason": "no_certificate", "count": count, "last_s_ago": last_s_ago}]);
+        findings_after_response(|responses| {
+            responses.details = serde_json::json!({"failed_handshakes": {"clients": failed}})
+        })
+    };
+    assert_eq!(
+        found(9, 3),
+        "Warning: TLS handshakes of clients fail, and the client presents no certificate: m3 (9 times, last 3 s ago).\n"
+    );
+    assert_eq!([found(1, 3), found(9, 400)], ["", ""]);
+}
+
+#[test]
+fn retentions_are_compared_by_their_meaning() {
+    let found = |retentions: [&str; 3]| {
+        findings_after(|report| {
+            let all = report.members.iter_mut().flat_map(|member| &mut member.responses);
+            for (responses, retention) in all.zip(retentions) {
+                let config = serde_json::json!({"config": {"auto-compaction-retention": retention}});
+                responses.pages = vec![("variables.json", config.to_string())];
+            }
+        })
+    };
+    assert_eq!(found(["1", "1h", "60m"]), "");
+    assert_eq!(
+        found(["0", "0s", "1h"]),
+        "Warning: Members have different values of --auto-compaction-retention: m1 (off), m2 (off), m3 (1h0m0s).\n"
+    );
+}
+
+#[test]
 fn lagging_backup_is_found() {
     assert_eq!(metrics("balsa_backup_lag_seconds 40"), "");
-    assert!(metrics("balsa_backup_lag_seconds 0\nbalsa_backup_problem 1").contains("the backup fails"));
+    assert!(
+        metrics("balsa_backup_lag_seconds 0\nbalsa_backup_problem 1").contains("the backup has a problem")
+    );
     assert_eq!(
         metrics("balsa_backup_lag_seconds 400"),
         "Warning: m3 reports that the backup is 400 s behind.\n"
@@ -222,7 +269,7 @@ fn slow_disks_and_networks_and_old_certificates_are_found() {
     let sync = "etcd_disk_wal_fsync_duration_seconds";
     assert_eq!(
         slow(sync, 100),
-        "Warning: The disk is slow. 1 % of the syncs of the log take longer than 10 ms: m3 (509 ms).\n"
+        "Warning: The disk is slow. Too many syncs of the log take longer than 10 ms: m3 (99th percentile 509 ms).\n"
     );
     assert_eq!(slow(sync, 99), "", "too few observations");
     assert_eq!(
@@ -300,7 +347,7 @@ fn disks_and_networks_of_balsa_are_judged_by_their_recent_past() {
     assert_eq!([page(7, 7, 150), page(2000, 19, 1)].map(found), ["", ""]);
     assert_eq!(
         found(page(500, 8, 200)),
-        "Warning: The disk is slow. 1 % of the syncs of the log take longer than 10 ms: m3 (8 of 500 in the last minute).\n\
+        "Warning: The disk is slow. Too many syncs of the log take longer than 10 ms: m3 (8 of 500 in the last minute).\n\
          Warning: The network between members is slow: m3 (200 ms).\n"
     );
 }

@@ -68,9 +68,7 @@ fn failure(text: impl ToString) -> Failure {
 async fn connect(call: &mut Call) -> Result<Session, Failure> {
     let Global { style, options, command_timeout } =
         Global::resolve(&mut call.flags, "client", false).await?;
-    if !matches!(style.format, Format::Simple | Format::Json) {
-        return Err(Failure::new(code::BAD_FEATURE, "--explain lacks this format; use -w simple or -w json"));
-    }
+    style.format.require(&[Format::Simple, Format::Json])?;
     let max_recv_bytes = options.max_recv_bytes.min(read::PAGE_BYTES_MAX);
     let client = call::connect(Options { max_recv_bytes, on_failed_attempt: None, ..options }).await?;
     Ok(Session { client: client.with_timeout(Some(command_timeout)), style, command_timeout })

@@ -23,7 +23,7 @@ use plan::{Obstacle, Replacement, Request, Step};
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub static COMMAND: Command = Command {
-    usage: "replace <memberID or name> [options]",
+    usage: "replace <name or ID> [options]",
     about: "Replace a member that has lost its data",
     details: "Replace a stopped member: remove it, add a learner, print how to start the learner, and promote it\n\
               when it has caught up. After an interruption, run the same command again.",
@@ -45,9 +45,7 @@ pub static COMMAND: Command = Command {
 async fn run(mut call: Call) -> Result<(), Failure> {
     let request = request(&call)?;
     let global = Global::resolve(&mut call.flags, "client", false).await?;
-    if global.style.format != Format::Simple {
-        return Err(Failure::new(code::BAD_FEATURE, "member replace only prints text; use -w simple"));
-    }
+    global.style.format.require(&[Format::Simple])?;
     let failure = |text: &str| Failure::new(code::GENERAL, cli::printable(text));
     let (start, timeout) = (Instant::now(), global.command_timeout);
     let options = Options { on_failed_attempt: None, ..global.options };

@@ -68,7 +68,8 @@ pub fn next(
 ) -> Result<(Replacement, Step), Obstacle> {
     let given = &request.member;
     let given_id = u64::from_str_radix(given, 16).ok();
-    let is_meant = |id: u64, name: &str| given_id == Some(id) || name == given;
+    let is_existing_id = cluster.members.iter().any(|member| given_id == Some(member.id));
+    let is_meant = |id: u64, name: &str| given_id == Some(id) || !is_existing_id && name == given;
     // The journal comes first, because the name may belong to the new member by now.
     let recorded = journal.iter().rfind(|record| is_meant(record.old_id, &record.old_name));
     if let Some(record) =
@@ -285,6 +286,13 @@ mod tests {
     fn assert_fails<T: std::fmt::Debug>(result: Result<T, Obstacle>, part: &str) {
         let (Obstacle::Temporary(text) | Obstacle::Permanent(text)) = result.unwrap_err();
         assert!(text.contains(part), "{text}");
+    }
+
+    #[test]
+    fn existing_id_wins_over_a_name() {
+        let mut cluster = cluster(3, 2);
+        cluster.members[0].name = "3".to_owned();
+        assert_eq!(next(&request("3"), &cluster, &[]).unwrap().0.old_id, 3);
     }
 
     #[test]
