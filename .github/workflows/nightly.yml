@@ -43,12 +43,14 @@ jobs:
           - name: long
             run: |
               source .ci/external
+              from_conda kube-apiserver kubernetes-server=1.34.3
               export BALSA_LONG=1 ETCD_GO=$ETCD_RELEASES/3.7/etcd RUST_TEST_THREADS=2
               cargo test --workspace --all-targets --no-fail-fast -- --include-ignored
           # A chance failure under production's timers is often a real bug, which calm ones hide.
           - name: timers
             run: |
               source .ci/external
+              from_conda kube-apiserver kubernetes-server=1.34.3
               export BALSA_TIMERS=production ETCD_GO=$ETCD_RELEASES/3.7/etcd
               cargo nextest run --workspace --run-ignored all --ignore-default-filter
           - name: sweep

@@ -19,6 +19,15 @@ fn commands_of_the_operations_guide_work_as_written() {
 
 #[test]
 #[ignore = "external: jq, user namespaces"]
+fn commands_for_membership_by_hand_work_as_written() {
+    check(concat!(
+        include_str!("../../../docs/examples.md"),
+        include_str!("../../../docs/members-by-hand.md")
+    ));
+}
+
+#[test]
+#[ignore = "external: jq, user namespaces"]
 fn commands_of_an_operator_work_during_outages() {
     check(include_str!("outages.md"));
 }

@@ -71,7 +71,8 @@ pub fn run(script: &str, tools: &[(&str, &Path)], dir: &Path) -> Output {
         std::os::unix::fs::symlink(tool, links.join(name)).expect("a link to a tool");
     }
     let path = format!("{}:{}", links.display(), std::env::var("PATH").unwrap_or_default());
-    let starts_a_cluster = ["initial-cluster", "kubectl"].iter().any(|word| script.contains(word));
+    let starts_a_cluster =
+        ["initial-cluster", "members-file", "kubectl"].iter().any(|word| script.contains(word));
     let isolated = |script: &str| {
         let mut command = process::command("unshare");
         command.args([

@@ -53,6 +53,7 @@ const ASYNC: &[&str] = &[
     "nonblocking",
     "tls",
     "etcdctl",
+    "etcdutl",
     "objects",
     "diagnosis",
     "console",

@@ -51,8 +51,8 @@ fn cluster_of_the_installation_guide_refuses_clients_on_the_peer_port() {
         r#"{CHECK_PEER_PORT}
 start() {{
     ip address add 10.0.0.$1/32 dev lo
-    # On one machine, the source address of a connection is that of its destination.
-    sed "s,/etc/etcd,cluster/m$1,; s,/var/lib/etcd,data,; /^peer-transport/a\  skip-client-san-verification: true" cluster/m$1/etcd.conf.yml > m$1.yml
+    # On one machine, members share 127.0.0.1, and the source address of a connection is that of its destination.
+    sed "s/127.0.0.1/127.0.0.$1/; s,/etc/etcd,cluster/m$1,; s,/var/lib/etcd,data,; /^peer-transport/a\  skip-client-san-verification: true" cluster/m$1/etcd.conf.yml > m$1.yml
     etcd --config-file=m$1.yml 2> m$1.log &
 }}
 ready() {{ until [ $(grep -l 'ready to serve client requests' m?.log | wc -l) = $1 ]; do kill -0 $!; sleep 0.1; done; }}
@@ -64,8 +64,7 @@ ready 3
 export ETCDCTL_COMMAND_TIMEOUT=60s ETCDCTL_DIAL_TIMEOUT=60s
 {connect}
 check_peer_port 10.0.0.1
-add=$(etcdutl init cluster m4=10.0.0.4 | grep '^ *etcdctl member add')
-until eval "$add"; do sleep 0.5; done
+etcdutl init cluster m4=10.0.0.4
 start 4
 ready 4
 until etcdutl backup verify file://$PWD/backup --key-file=cluster/admin/backup.key; do sleep 0.5; done"#
@@ -93,6 +92,8 @@ sha256sum --check sums
 rm pki/admin/root.*
 refused
 etcdutl init grown m1=one.example
+# This is a directory of an earlier release.
+sed -i /has_members_file/d grown/cluster.json; rm grown/m1/members grown/m1/etcd.conf.yml; etcdutl init grown
 [ "$(grep -c '^initial-cluster-state' grown/m1/etcd.conf.yml)" = 0 ]
 etcdutl init grown m2=two.example | grep 'grown/m1: etcd.conf.yml'
 etcdutl init grown m3=three.example

@@ -12,6 +12,7 @@ mod downgrade;
 mod guide;
 mod health;
 mod hosts;
+mod init;
 mod learners;
 mod leases;
 mod members;

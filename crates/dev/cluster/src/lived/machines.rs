@@ -184,7 +184,13 @@ fn install_certificates(cluster: &mut Cluster, at: usize) -> Result<(), String> 
         let path = dir.join(CONFIG_FILE);
         let text = fs::read_to_string(&path).map_err(failed(&path))?;
         let text = text.replace("/etc/etcd", &dir.display().to_string());
-        fs::write(path.with_extension("init"), text).map_err(failed(&path))?;
+        // Tests choose the ports and change the members themselves.
+        let is_kept =
+            |line: &&str| !line.starts_with("listen-metrics-urls:") && !line.starts_with("rescue-file:");
+        let lines = text.lines().filter(is_kept);
+        let lines =
+            lines.map(|line| if line.starts_with("members-file:") { "auto-bootstrap: true" } else { line });
+        fs::write(path.with_extension("init"), Vec::from_iter(lines).join("\n")).map_err(failed(&path))?;
     } else {
         member.tls_flags = tls_flags(&dir);
     }

@@ -4,13 +4,29 @@
 use std::path::Path;
 
 use super::rotation::{self, Step};
+use super::texts::{self, MEMBERS_FILE, ROOT_PASSWORD_FILE, setting};
 use super::{BACKUP_KEY, Folder, Plan, Result};
 
+/// `plan` already has the members that the operator has named.
 pub fn adopt(folder: &mut Folder, plan: &mut Plan, source: &Path) -> Result<()> {
     let source = Folder::new(source)?;
     let config = source.require("etcd.conf.yml")?;
     if let Some(token) = setting(&config, "initial-cluster-token") {
         plan.token = token.to_owned();
+    }
+
+    plan.has_members_file = setting(&config, "members-file").is_some();
+    // The leader would remove a member that the operator has forgotten to name.
+    if plan.has_members_file && !texts::lists_members(&source.require(MEMBERS_FILE)?, plan) {
+        let path = source.path(MEMBERS_FILE);
+        return Err(format!(
+            "{} lists other members; name exactly those, with their addresses",
+            path.display()
+        )
+        .into());
+    }
+    if let Some(password) = source.read(ROOT_PASSWORD_FILE)? {
+        folder.set(&format!("admin/{ROOT_PASSWORD_FILE}"), password)?;
     }
 
     plan.backup_url = setting(&config, "backup-url").map(String::from);
@@ -26,11 +42,4 @@ pub fn adopt(folder: &mut Folder, plan: &mut Plan, source: &Path) -> Result<()> 
     }
     plan.rotation = Some(Step::Issue);
     Ok(())
-}
-
-/// Returns the value of a top-level key that is on one line, as `init` writes it.
-fn setting<'a>(config: &'a str, key: &str) -> Option<&'a str> {
-    let rest = config.lines().rev().find_map(|line| line.strip_prefix(key)?.strip_prefix(':'))?;
-    let value = rest.split(" #").next()?.trim().trim_matches(['"', '\'']);
-    (!value.is_empty()).then_some(value)
 }

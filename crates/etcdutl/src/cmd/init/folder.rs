@@ -1,7 +1,7 @@
 //! The directory of a cluster. Changes are collected first, so that a refused run writes nothing.
 use std::fs::{self, DirBuilder};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use disk::{Disk, OsDisk};
@@ -103,6 +103,9 @@ impl Folder {
             DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
             let mut file = tempfile::NamedTempFile::new_in(dir)?;
             file.write_all(content.as_bytes())?;
+            if path.extension() == Some("sh".as_ref()) {
+                file.as_file().set_permissions(fs::Permissions::from_mode(0o700))?;
+            }
             file.as_file().sync_all()?;
             if path.extension() == Some("key".as_ref()) && !replaces_key {
                 file.persist_noclobber(path)

@@ -1,9 +1,12 @@
 //! `etcdutl init`: certificates and settings for the machines of a cluster.
 mod adoption;
+mod clients;
 mod folder;
 mod pki;
 mod plan;
+mod readiness;
 mod rotation;
+mod running;
 mod texts;
 
 use std::path::Path;
@@ -17,6 +20,7 @@ use pki::{Authority, Subject, Validity};
 use plan::{Member, Plan};
 use rand::{Rng, TryRngCore};
 use rotation::Step;
+use texts::{MEMBERS_FILE, ROOT_PASSWORD_FILE};
 
 use crate::{Command, file};
 
@@ -28,8 +32,11 @@ pub static COMMAND: Command = Command {
     details: "Writes a folder for each member, to be copied to /etc/etcd, and <dir>/admin/env for etcdctl:\n\n  \
               etcdutl init cluster m1=10.0.0.1 m2=10.0.0.2 m3=10.0.0.3\n\n\
               An address is an IP address or a host name. The first is advertised, and the certificates list all.\n\
-              Run it again to add a member, a client or the backup. Each run renews the certificates that have\n\
-              expired or will within 30 days. Keys, and your changes to etcd.conf.yml, are kept.\n\
+              Run it again to change the members, or to add a client or the backup. It prints which files go where:\n\n  \
+              etcdutl init cluster m4=10.0.0.4 --remove=m1\n  \
+              etcdutl init cluster --client=kube-apiserver:root --client=patroni:/service/\n\n\
+              Each run renews the certificates that have expired or will within 30 days. Keys, and your changes to\n\
+              etcd.conf.yml, are kept.\n\
               The CAs last ten years, and are renewed when they would expire before a new certificate.",
     flags: &[
         flag(
@@ -48,7 +55,14 @@ pub static COMMAND: Command = Command {
             "client",
             Kind::List,
             "",
-            "write <dir>/clients/<name> with a certificate for this user, and <name>-http.pem for HTTP with a password",
+            "write certificates to <dir>/clients/<name>; <name>:root or <name>:/prefix/ also adds the user to admin/users.sh, \
+             and turns on authentication in a new cluster",
+        ),
+        flag(
+            "convert",
+            Kind::Bool,
+            "false",
+            "give the running cluster of an earlier release a members file, if it has the members of <dir>",
         ),
         flag(
             "days",
@@ -56,17 +70,24 @@ pub static COMMAND: Command = Command {
             "365",
             "lifetime of new certificates of members and clients; later runs remember it",
         ),
+        flag("force", Kind::Bool, "false", "go on with --new-ca although the previous step is not complete"),
         flag(
             "forget",
             Kind::List,
             "",
-            "stop writing files for this member or client; its certificates stay valid",
+            "drop this client or member after you have deleted its folder; its certificates stay valid",
         ),
         flag(
             "new-ca",
             Kind::Text,
             "",
             "replace the CAs and all TLS keys of a running cluster in three runs: trust, issue, retire",
+        ),
+        flag(
+            "remove",
+            Kind::List,
+            "",
+            "take this member out of the members file, so that the leader removes it",
         ),
         flag("renew", Kind::Bool, "false", "renew the certificates of all members and clients now"),
     ],
@@ -89,6 +110,13 @@ fn run(flags: &Flags, args: &[Bytes]) -> std::result::Result<(), Failure> {
     if flags.text("write-out") != "simple" {
         return Err(Failure::args("init only prints text; leave out -w"));
     }
+    if flags.is_on("force") && flags.text("new-ca").is_empty() {
+        return Err(Failure::args("--force applies only to --new-ca; leave it out"));
+    }
+    let changes_members = !members.is_empty() || flags.changed("remove") || flags.is_on("convert");
+    if changes_members && !flags.text("new-ca").is_empty() {
+        return Err(Failure::args("--new-ca cannot change the members too; do that in a run of its own"));
+    }
     init(flags, &file::path(dir), members).map_err(|error| Failure::new(code::GENERAL, error.to_string()))
 }
 
@@ -96,40 +124,67 @@ fn init(flags: &Flags, dir: &Path, members: &[Bytes]) -> Result<()> {
     let mut folder = Folder::new(dir)?;
     let stored = read_plan(&mut folder, dir, flags)?;
     let adopts = !flags.text("adopt").is_empty();
-    let mut before = stored.unwrap_or_else(Plan::new);
+    let creates_cluster = stored.is_none() && !adopts;
+    let is_first_run = stored.is_none();
+    let stored = stored.unwrap_or_else(Plan::new);
+
+    // `before` has the members and clients that keep their keys.
+    let mut before = stored.clone();
     let forgotten = flags.list("forget");
     forgotten.iter().filter(|name| *name != ADMIN).try_for_each(|name| before.forget(name, dir))?;
+    flags.list("remove").iter().try_for_each(|name| before.remove(name))?;
+    before.removed.retain(|member| dir.join(&member.name).exists());
+
     let mut plan = before.clone();
+    let members = members.iter().map(|arg| Member::parse(&String::from_utf8_lossy(arg)));
+    let joins = !is_first_run && (plan.has_members_file || !plan.members.is_empty());
+    plan.add_members(members.collect::<Result<_>>()?, joins)?;
+    plan.add_clients(&flags.list("client"))?;
+    if adopts {
+        adoption::adopt(&mut folder, &mut plan, Path::new(flags.text("adopt")))?;
+    }
+    plan.set_backup_url(flags.text("backup-url"))?;
     if flags.changed("days") {
         plan.days = Some(flags.int("days"));
     }
     let mut validity = Validity::new(plan.days.unwrap_or(flags.int("days")), flags.is_on("renew"))?;
-    if adopts {
-        adoption::adopt(&mut folder, &mut plan, Path::new(flags.text("adopt")))?;
+    if flags.is_on("convert") && !plan.has_members_file {
+        running::compare_members(&folder, &plan)?;
+        plan.has_members_file = true;
     }
+
     let step = Step::parse(flags.text("new-ca"), before.rotation)?;
+    let mut checks = String::new();
     if let Some(step) = step {
+        if before.rotation.is_some_and(|last| last != step) {
+            checks = readiness::check(&folder, &before, step, flags.is_on("force"))?;
+        }
         validity.replaces_keys = step == Step::Issue && before.rotation == Some(Step::Trust);
         rotation::begin(&mut folder, &mut plan, step)?;
     }
-    let members = members.iter().map(|arg| Member::parse(&String::from_utf8_lossy(arg)));
-    plan.extend(members.collect::<Result<_>>()?, flags.list("client"), flags.text("backup-url"))?;
 
-    let is_new = before.members.is_empty();
-    let clients = Authority::open(&mut folder, "ca", is_new, validity)?;
-    let peers = Authority::open(&mut folder, "peer-ca", is_new, validity)?;
+    let password_file = format!("admin/{ROOT_PASSWORD_FILE}");
+    if creates_cluster && !plan.access.is_empty() && folder.read(&password_file)?.is_none() {
+        folder.set(&password_file, clients::new_password())?;
+    }
+    let clients = Authority::open(&mut folder, "ca", is_first_run, validity)?;
+    let peers = Authority::open(&mut folder, "peer-ca", is_first_run, validity)?;
     write_members(&mut folder, &before, &plan, [&clients, &peers], validity)?;
-    let is_admin_new = is_new || forgotten.iter().any(|name| name == ADMIN);
+    if plan.has_members_file {
+        write_members_files(&mut folder, &plan, creates_cluster)?;
+    }
+    let is_admin_new = is_first_run || forgotten.iter().any(|name| name == ADMIN);
     write_users(&mut folder, &before, &plan, &clients, is_admin_new, validity)?;
+    clients::write(&mut folder, &plan)?;
 
     rotation::finish(&mut folder, &mut plan)?;
     // This file is the last, so that it lists nobody whose key is missing.
     folder.set(PLAN_FILE, serde_json::to_string_pretty(&plan)? + "\n")?;
     let changed = folder.write()?;
     let report = match step {
-        Some(step) => texts::rotation_report(dir, step),
+        Some(step) => checks + &texts::rotation_report(dir, step, &plan),
         None if adopts => texts::adoption_report(dir, &plan),
-        None => texts::report(dir, &changed, &before, &plan),
+        None => texts::Run { dir, changed: &changed, stored: &stored, before: &before, plan: &plan }.report(),
     };
     print!("{report}");
     Ok(())
@@ -154,6 +209,9 @@ fn read_plan(folder: &mut Folder, dir: &Path, flags: &Flags) -> Result<Option<Pl
     if !flags.text("new-ca").is_empty() && stored.is_none() {
         return Err("--new-ca needs the directory of the cluster; if that is lost, use --adopt".into());
     }
+    if flags.is_on("convert") && stored.is_none() {
+        return Err("--convert needs the directory of the cluster; if that is lost, use --adopt first".into());
+    }
     Ok(stored)
 }
 
@@ -174,24 +232,45 @@ fn write_members(
     if backup_key.as_ref().is_some_and(|key| backup::Keys::parse(key).is_err()) {
         return Err(format!("{BACKUP_KEY} is not a key; restore it from a member").into());
     }
+    let root_password = folder.read(&format!("admin/{ROOT_PASSWORD_FILE}"))?;
     for member in &plan.members {
         let (name, is_new) = (&member.name, before.member(&member.name).is_none());
         for (authority, role) in [(clients, "server"), (peers, "peer")] {
             let renews = validity.renews || before.member(name) != Some(member);
-            let subject = (Subject::Name(&format!("{name}-{role}")), member.certified_addresses());
+            let subject = (Subject::Name(&format!("{name}-{role}")), member.certified_addresses(role));
             authority.issue(folder, [name, role], subject, is_new, Validity { renews, ..validity })?;
         }
         let path = format!("{name}/etcd.conf.yml");
         let mut config = folder
             .read(&path)?
             .filter(|text| !text.trim().is_empty())
-            .unwrap_or_else(|| texts::config(plan, member));
+            .unwrap_or_else(|| texts::config(plan, member, root_password.is_some()));
+        if let Some(password) = root_password.as_ref().filter(|_| config.contains(ROOT_PASSWORD_FILE)) {
+            folder.set(&format!("{name}/{ROOT_PASSWORD_FILE}"), password.clone())?;
+        }
         if let Some((url, key)) = plan.backup_url.as_ref().zip(backup_key.as_ref()) {
             folder.key(&format!("{name}/backup.key"), true, || Ok(key.clone()))?;
             config += &texts::missing_backup_lines(&config, url);
         }
-        config += texts::missing_growth_lines(&config, plan);
+        if !plan.has_members_file {
+            config += texts::missing_growth_lines(&config, plan);
+        } else if !before.has_members_file {
+            config += &texts::conversion_lines(&config).map_err(|error| format!("{path}: {error}"))?;
+        }
         folder.set(&path, config)?;
+    }
+    Ok(())
+}
+
+/// Gives all members the list. Only the first list permits a bootstrap, because a later one may name only empty machines.
+fn write_members_files(folder: &mut Folder, plan: &Plan, creates_cluster: bool) -> Result<()> {
+    let list = texts::members_file(plan, creates_cluster);
+    for member in plan.members.iter().chain(&plan.removed) {
+        let path = format!("{}/{MEMBERS_FILE}", member.name);
+        let is_current = folder.read(&path)?.is_some_and(|file| texts::lists_members(&file, plan));
+        if creates_cluster || !is_current {
+            folder.set(&path, list.clone())?;
+        }
     }
     Ok(())
 }

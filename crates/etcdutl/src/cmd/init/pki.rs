@@ -6,6 +6,7 @@ use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, PublicKeyData,
 };
+use x509_parser::extensions::ParsedExtension;
 
 use super::{Folder, Result};
 
@@ -112,7 +113,7 @@ impl Authority {
     }
 }
 
-fn authority_name(name: &str) -> String {
+pub fn authority_name(name: &str) -> String {
     format!("etcd {name}")
 }
 
@@ -137,6 +138,28 @@ pub fn authority_key(name: &str, certificate: &str) -> Option<Vec<u8>> {
     let is_own = parsed.subject().to_string() == format!("CN={}", authority_name(name));
     let key = parsed.public_key().subject_public_key.data.to_vec();
     is_own.then_some(key)
+}
+
+pub struct Description {
+    /// The subject key identifier in lowercase hex.
+    pub key_id: String,
+    /// Time since the certificate was issued, rounded up.
+    pub age_s: u64,
+}
+
+/// Describes `certificate`, if `init` has made that for an authority called `name`.
+pub fn describe_authority(name: &str, certificate: &str) -> Option<Description> {
+    authority_key(name, certificate)?;
+    let (_, pem) = x509_parser::pem::parse_x509_pem(certificate.trim_start().as_bytes()).ok()?;
+    let parsed = pem.parse_x509().ok()?;
+    let key_id = parsed.iter_extensions().find_map(|extension| match extension.parsed_extension() {
+        ParsedExtension::SubjectKeyIdentifier(id) => Some(data_encoding::HEXLOWER.encode(id.0)),
+        _ => None,
+    })?;
+    // `params` lets a certificate begin a day early.
+    let issued_s = parsed.validity().not_before.timestamp() + DAY.as_secs().cast_signed();
+    let age_s = u64::try_from(chrono::Utc::now().timestamp() + 1 - issued_s).unwrap_or(0);
+    Some(Description { key_id, age_s })
 }
 
 fn key(folder: &mut Folder, stem: &str, is_new: bool) -> Result<KeyPair> {

@@ -1,11 +1,12 @@
 //! The members and clients of a directory, which `cluster.json` keeps between runs.
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::Result;
 use super::rotation::Step;
+use super::{Result, clients};
 
 /// Leaves room for a suffix in a common name of 64 characters.
 const NAME_BYTES_MAX: usize = 57;
@@ -15,7 +16,16 @@ pub struct Plan {
     /// Makes the ids differ from those of other clusters at the same addresses.
     pub token: String,
     pub members: Vec<Member>,
+    /// False in a directory of an earlier release, until `--convert`.
+    #[serde(default)]
+    pub has_members_file: bool,
+    /// Removed members whose folders still exist. They get each new members file, because one of them may be the leader.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub removed: Vec<Member>,
     pub clients: Vec<String>,
+    /// For the clients that get a user: `root`, or the key prefixes that they may read and write.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub access: BTreeMap<String, Vec<String>>,
     pub backup_url: Option<String>,
     /// The last `--days`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -69,11 +79,20 @@ impl Member {
         Ok(Member { name: name.into(), address: other_addresses.remove(0), other_addresses, joins: false })
     }
 
-    pub fn url(&self, port: u16) -> String {
+    pub fn host_and_port(&self, port: u16) -> String {
         match self.address.parse() {
-            Ok(ip) => format!("https://{}", SocketAddr::new(ip, port)),
-            Err(_) => format!("https://{}:{port}", self.address),
+            Ok(ip) => SocketAddr::new(ip, port).to_string(),
+            Err(_) => format!("{}:{port}", self.address),
         }
+    }
+
+    pub fn url(&self, port: u16) -> String {
+        format!("https://{}", self.host_and_port(port))
+    }
+
+    /// Such members can share a machine, so none of them may take the ports of 127.0.0.1 in addition.
+    pub fn is_on_loopback(&self) -> bool {
+        self.address == "localhost" || self.address.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
     }
 
     pub fn listen_url(&self, port: u16) -> String {
@@ -85,10 +104,15 @@ impl Member {
         }
     }
 
-    pub fn certified_addresses(&self) -> Vec<String> {
-        // Members on one machine all connect from this address.
-        let source = self.address.starts_with("127.").then(|| "127.0.0.1".to_owned());
-        [self.address.clone()].into_iter().chain(self.other_addresses.clone()).chain(source).collect()
+    /// Returns the addresses in the certificate for the port of `role`.
+    pub fn certified_addresses(&self, role: &str) -> Vec<String> {
+        let mut addresses = [vec![self.address.clone()], self.other_addresses.clone()].concat();
+        // Members on one machine all connect from 127.0.0.1, and the others serve clients there.
+        let is_needed = self.address.starts_with("127.") || role == "server" && !self.is_on_loopback();
+        if is_needed && !addresses.iter().any(|address| address == "127.0.0.1") {
+            addresses.push("127.0.0.1".into());
+        }
+        addresses
     }
 }
 
@@ -97,7 +121,10 @@ impl Plan {
         Plan {
             token: format!("balsa-{:016x}", rand::random::<u64>()),
             members: Vec::new(),
+            has_members_file: true,
+            removed: Vec::new(),
             clients: Vec::new(),
+            access: BTreeMap::new(),
             backup_url: None,
             days: None,
             rotation: None,
@@ -110,13 +137,14 @@ impl Plan {
 
     /// The folder must be gone, because a successor of the same name would inherit its keys and settings.
     pub fn forget(&mut self, name: &str, dir: &Path) -> Result<()> {
-        let folder = if self.member(name).is_some() {
+        let folder = if self.members.iter().chain(&self.removed).any(|member| member.name == name) {
             self.members.retain(|member| member.name != name);
             dir.join(name)
         } else {
             let position = self.clients.iter().position(|client| client == name);
             self.clients
                 .remove(position.ok_or(format!("there is no member or client {name:?}; correct --forget"))?);
+            self.access.remove(name);
             dir.join("clients").join(name)
         };
         if folder.exists() {
@@ -127,9 +155,37 @@ impl Plan {
         Ok(())
     }
 
-    pub fn extend(&mut self, members: Vec<Member>, clients: Vec<String>, backup_url: &str) -> Result<()> {
-        let known = self.members.len();
+    pub fn remove(&mut self, name: &str) -> Result<()> {
+        if !self.has_members_file {
+            return Err(format!(
+                "--remove needs a members file, which --convert sets up. Without one, run 'etcdctl member remove {name}', \
+                 delete the member's folder, and use --forget={name}"
+            )
+            .into());
+        }
+        if let Some(position) = self.members.iter().position(|member| member.name == name) {
+            self.removed.push(self.members.remove(position));
+        } else if !self.removed.iter().any(|member| member.name == name) {
+            return Err(format!(
+                "there is no member {name:?}; correct --remove, or use --forget for a client"
+            )
+            .into());
+        }
+        Ok(())
+    }
+
+    pub fn add_members(&mut self, members: Vec<Member>, joins: bool) -> Result<()> {
         for new in members {
+            self.removed.retain(|old| (&old.name, &old.address) != (&new.name, &new.address));
+            if let Some(Member { name, address, .. }) =
+                self.removed.iter().find(|old| old.name == new.name || old.address == new.address)
+            {
+                return Err(format!(
+                    "the removed member {name}={address} still has a folder; stop that member and delete its folder, or choose \
+                     another name and address"
+                )
+                .into());
+            }
             match self.members.iter_mut().find(|old| old.name == new.name || old.address == new.address) {
                 Some(old) if (&old.name, &old.address) == (&new.name, &new.address) => {
                     old.other_addresses.extend(new.other_addresses);
@@ -137,20 +193,48 @@ impl Plan {
                     old.other_addresses.dedup();
                 }
                 Some(Member { name, address, .. }) => {
-                    return Err(format!("there is already a member {name}={address}; choose another name and address, or replace it with --forget={name}. If the cluster has never run, begin again in a new directory").into());
+                    return Err(format!("there is already a member {name}={address}; choose another name and address, or replace it with --remove={name}. If the cluster has never run, begin again in a new directory").into());
                 }
-                None => self.members.push(Member { joins: known > 0, ..new }),
+                None => self.members.push(Member { joins, ..new }),
             }
         }
         if self.members.is_empty() {
             return Err("name the members, as in m1=10.0.0.1 m2=10.0.0.2 m3=10.0.0.3".into());
         }
+        Ok(())
+    }
+
+    /// Adds clients that are written as `NAME` or `NAME:ACCESS`. A client keeps the access of earlier runs.
+    pub fn add_clients(&mut self, clients: &[String]) -> Result<()> {
         for client in clients {
-            check_name(&client, &["ca", super::ADMIN])?;
-            if !self.clients.contains(&client) {
-                self.clients.push(client);
+            let (name, access) =
+                client.split_once(':').map_or((&**client, None), |(name, access)| (name, Some(access)));
+            check_name(name, &["ca", super::ADMIN])?;
+            if !self.clients.iter().any(|known| known == name) {
+                self.clients.push(name.to_owned());
+            }
+            if let Some(access) = access {
+                clients::check_access(name, access)?;
+                let known = self.access.entry(name.to_owned()).or_default();
+                if !known.iter().any(|known| known == access) {
+                    known.push(access.to_owned());
+                }
             }
         }
+        for member in &self.members {
+            let name = format!("{}-server", member.name);
+            if self.access.contains_key(&name) {
+                return Err(format!(
+                    "the certificate of {} has the name {name}, and would get that client's access; choose another name",
+                    member.name
+                )
+                .into());
+            }
+        }
+        Ok(())
+    }
+
+    pub fn set_backup_url(&mut self, backup_url: &str) -> Result<()> {
         if !backup_url.is_empty() {
             // Only the members may have the credentials that a full check needs.
             let is_known = ["file:///", "s3://", "gs://", "az://"].iter().any(|start| {

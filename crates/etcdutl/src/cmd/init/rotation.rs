@@ -41,7 +41,7 @@ pub fn old_file(name: &str) -> String {
     format!("ca/{name}.old.pem")
 }
 
-fn next_file(name: &str, extension: &str) -> String {
+pub fn next_file(name: &str, extension: &str) -> String {
     format!("ca/{name}.next.{extension}")
 }
 
@@ -98,7 +98,7 @@ pub fn finish(folder: &mut Folder, plan: &mut Plan) -> Result<()> {
     Ok(())
 }
 
-fn certificates(text: &str) -> impl Iterator<Item = &str> {
+pub fn certificates(text: &str) -> impl Iterator<Item = &str> {
     text.split_inclusive(PEM_END).filter(|part| part.ends_with(PEM_END)).map(str::trim)
 }
 
