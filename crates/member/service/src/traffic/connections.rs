@@ -1,19 +1,18 @@
 //! Describes the connections and certificates of a member, for `etcdctl clients` and `etcdutl init`.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use engine::Engine;
 use grpc::listener::{Client, Remote};
 use settings::Side;
 use usage::connections::{CONNECTIONS_MAX, Certificate, Connection, Port, Report};
 
 use super::meter::NAME_CHARS_MAX;
-use crate::member::Member;
 
 /// Returns the report, without the connection from `asking`. Reads files, and may block.
-pub fn report(member: &Arc<Member>, asking: Remote) -> Report {
-    let stats = member.stats();
+pub fn report(engine: &Engine, asking: Remote) -> Report {
+    let stats = engine.stats();
     let port = |side| {
         let (tracker, handshakes) = match side {
             Side::Client => (&stats.client_connections, &stats.refusals.client_handshakes),
@@ -21,7 +20,7 @@ pub fn report(member: &Arc<Member>, asking: Remote) -> Report {
         };
         let mut clients = tracker.get().map(|tracker| tracker.clients()).unwrap_or_default();
         clients.retain(|(client, _)| client.remote != asking);
-        let files = member.config().tls_files(side);
+        let files = engine.config().tls_files(side);
         Port {
             omitted: clients.len().saturating_sub(CONNECTIONS_MAX),
             open: sample(clients, CONNECTIONS_MAX).into_iter().map(describe).collect(),
@@ -87,7 +86,7 @@ mod tests {
             certificate: None,
             uses_gateway: false,
             memory: grpc::memory::Account::unlimited(),
-            user: Arc::new(name.to_owned().into()),
+            user: std::sync::Arc::new(name.to_owned().into()),
         };
         let clients = ["busy", "busy", "busy", "quiet"].map(|name| (client(name), Duration::ZERO));
         let users = Vec::from_iter(sample(clients.into(), 2).iter().map(|(client, _)| user(client)));
