@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use raft::{Message, MessageKind};
 
-pub use contact::{Contact, LONG_SILENCE, Problem};
+pub use contact::{Contact, LONG_SILENCE, Problem, Refuted};
 pub use kind::Kind;
 use streams::{Refused, Streams, is_proposal};
 

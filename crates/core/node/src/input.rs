@@ -119,17 +119,19 @@ pub enum Input {
         /// The peer.
         peer: MemberId,
     },
-    /// The host of a peer says that the peer's process is gone. If the peer is the leader, an election starts without
-    /// waiting for the timeout. The evidence may be false.
+    /// The process of a peer seems to be gone. If the peer is the leader, an election starts without waiting for the
+    /// timeout.
     PeerDown {
         /// The peer.
         peer: MemberId,
+        /// Why it seems so. It may be false.
+        evidence: crate::Evidence,
         /// 0 for new evidence. The caller repeats the input with the next turn [`crate::TURNS_PER_TICK`] times a tick,
         /// for an election timeout.
         turn: u32,
     },
     /// The process that an [`Input::PeerDown`] was about has turned out to be alive.
-    PeerSurvived,
+    PeerSurvived(crate::Evidence),
     /// The result of a [`crate::Output::check_link`].
     LinkChecked {
         /// The peer.

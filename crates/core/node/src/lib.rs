@@ -29,6 +29,7 @@ pub mod steering;
 
 pub use compaction::LogBounds;
 pub use contradiction::Contradiction;
+pub use failover::Evidence;
 pub use health::{Ailment, LARGE_BYTES, Rank, Sickness};
 pub use holds::LogHold;
 pub use input::{Input, Precondition, Proposal, ReadSet};
@@ -88,7 +89,7 @@ pub struct Config {
     /// A leader resigns if its WAL makes no progress for this many ticks, or a later [`Stall`] for a multiple of them. It
     /// is at least the election timeout. With 0, no fault of a disk or link moves the leadership.
     pub stall_ticks: u64,
-    /// [`Input::PeerDown`] is ignored for this many ticks after it has first proved false.
+    /// [`Input::PeerDown`] is ignored for this many ticks after its kind of evidence has first proved false.
     pub distrust_ticks: u64,
     /// A follower accepts no appends while its committed and unapplied entries are larger than this.
     pub backlog_bytes_max: usize,

@@ -216,6 +216,14 @@ impl Member {
         Ok(kill(self.pid(), Signal::SIGSTOP)?)
     }
 
+    /// Freezes the process and drops its packets, as if its machine were lost.
+    pub fn vanish(&mut self) -> Result<()> {
+        cluster::process::vanish(self.pid().as_raw().unsigned_abs()).map_err(|error| {
+            format!("cannot drop the member's packets: {error}; a container needs the capability SYS_PTRACE")
+                .into()
+        })
+    }
+
     /// Kills the process, and removes its data from the page cache.
     pub fn kill_and_evict(&mut self) -> Result<()> {
         self.kill()?;

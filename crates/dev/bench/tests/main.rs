@@ -52,6 +52,13 @@ fn writes_return_after_the_leader_falls_silent() {
 }
 
 #[test]
+fn all_commands_are_timed() {
+    let figure = measure(&["commands-20k"]);
+    assert!(figure("etcdctl watch /r/ --prefix --rev={updated} --prev-kv -w json, ms") > 0.0);
+    assert!(figure("etcdctl del /r/ --prefix, ms") > 0.0);
+}
+
+#[test]
 fn memory_is_measured_after_all_keys_were_read() {
     let figure = measure(&["read-all", "--keys", "1234"]);
     assert!(figure("resident after, MiB") > figure("anonymous after, MiB"));

@@ -131,7 +131,7 @@ pub(super) static FLAGS: &[Flag] = &[
     flag("pre-vote", Clustering, Bool(|d| &mut d.config.pre_vote), Supported,
         "Use Raft's pre-vote phase, so that a member that returns from a network partition does not disrupt the leader."),
     flag("fast-failover", Clustering, Bool(|d| &mut d.config.fast_failover), Supported,
-        "Elect a new leader at once when the leader's host refuses connections, instead of after the election timeout. Needs --pre-vote. Balsa only."),
+        "Elect a new leader as soon as the leader's host refuses connections or does not answer, instead of after the election timeout. Needs --pre-vote. Balsa only."),
     flag("avoid-leadership", Clustering, Bool(|d| &mut d.config.avoid_leadership), Supported,
         "Lead only while no other member can. For an arbiter on a small or distant machine. Balsa only."),
     flag("avoid-sick-members", Clustering, Bool(|d| &mut d.config.avoid_sick_members), Supported,

@@ -107,6 +107,24 @@ fn followers_notice_a_killed_leader_and_no_write_is_lost() {
     cluster::eventually("the evidence is logged", || (0..3).any(|at| cluster.log(at).contains(EVIDENCE)));
 }
 
+const SILENCE: &str = "the leader's host does not answer";
+
+#[test]
+#[ignore = "slow: runs alone"]
+fn followers_notice_a_lost_host_unless_the_flag_is_off() {
+    let _alone = cluster::timers::alone();
+    for is_on in [true, false] {
+        // A long timeout keeps a busy machine from deciding the race.
+        let cluster =
+            Cluster::start_balsa(3, &[&format!("--fast-failover={is_on}"), "--election-timeout=3000"]);
+        let (leader, follower) = (cluster.leader(), cluster.follower());
+        cluster::process::vanish(cluster.members[leader].pid().expect("a process")).expect("no more packets");
+        let put = ["put", "k", "v", "--command-timeout=1s"];
+        eventually("a new leader", || cluster.ctl_of(&[follower], &put).code == Some(0));
+        assert_eq!(cluster.log(follower).contains(SILENCE), is_on);
+    }
+}
+
 #[test]
 #[ignore = "slow: runs alone"]
 fn election_waits_for_the_timeout_if_the_leader_is_paused_or_the_flag_is_off() {
@@ -117,7 +135,7 @@ fn election_waits_for_the_timeout_if_the_leader_is_paused_or_the_flag_is_off() {
         cluster.signal(leader, signal);
         let put = ["put", "k", "v", "--command-timeout=1s"];
         eventually("a new leader", || cluster.ctl_of(&[follower], &put).code == Some(0));
-        assert!(!(0..3).any(|at| cluster.log(at).contains(EVIDENCE)));
+        assert!(!(0..3).any(|at| cluster.log(at).contains(EVIDENCE) || cluster.log(at).contains(SILENCE)));
     }
 }
 

@@ -431,7 +431,7 @@ fn conf_change_older_than_a_received_snapshot_does_not_change_membership() {
 }
 
 fn first_is_down(turn: u32) -> [Input; 1] {
-    [Input::PeerDown { peer: MemberId(1), turn }]
+    [Input::PeerDown { peer: MemberId(1), evidence: node::Evidence::RefusedPort, turn }]
 }
 
 fn leaders(cluster: &Cluster) -> [(u64, u64); 2] {
@@ -610,7 +610,7 @@ fn early_election_does_not_split_the_votes_on_long_links() {
         for turn in 0..100 {
             let arrived = in_flight.pop_front().unwrap().into_iter().filter(|message| message.to.0 != 1);
             arrived.for_each(|message| cluster.feed(message.to.0, [Input::Message(message)]));
-            (2..=3).for_each(|id| cluster.feed(id, [Input::PeerDown { peer: MemberId(1), turn }]));
+            (2..=3).for_each(|id| cluster.feed(id, first_is_down(turn)));
             in_flight.push_back(std::mem::take(&mut cluster.network));
         }
         let status = cluster.nodes[&2].status();
@@ -648,11 +648,25 @@ fn refuted_evidence_is_ignored_for_a_while() {
     let believes = |cluster: &mut Cluster, ticks| {
         cluster.feed(2, first_is_down(0));
         let has_given_up = cluster.nodes[&2].status().leader.is_none();
-        cluster.feed(2, [Input::PeerSurvived]);
+        cluster.feed(2, [Input::PeerSurvived(node::Evidence::RefusedPort)]);
         cluster.tick_all(ticks);
         has_given_up
     };
     assert_eq!([49, 99, 150, 0].map(|ticks| believes(&mut cluster, ticks)), [true, false, false, true]);
+}
+
+#[test]
+fn false_silence_is_ignored_afterwards_but_a_refused_port_is_not() {
+    use node::Evidence::{RefusedPort, SilentHost};
+    let mut cluster = Cluster::with_config(|config| config);
+    cluster.elect(1);
+    let believes = |evidence| {
+        cluster.feed(2, [Input::PeerDown { peer: MemberId(1), evidence, turn: 0 }]);
+        let has_given_up = cluster.nodes[&2].status().leader.is_none();
+        cluster.tick_all(5);
+        has_given_up
+    };
+    assert_eq!([SilentHost, SilentHost, RefusedPort].map(believes), [true, false, true]);
 }
 
 #[test]

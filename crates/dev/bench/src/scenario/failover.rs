@@ -1,4 +1,4 @@
-//! Kills or freezes the leader under writes, again and again, and checks that no acknowledged write is lost.
+//! Kills, freezes or loses the leader under writes, again and again, and checks that no acknowledged write is lost.
 //!
 //! The probes do not wait for each other. A put that a follower has forwarded to the dead leader may be stuck until its
 //! timeout, and would hide that the cluster accepts writes again.
@@ -24,6 +24,7 @@ const PREFIX: &str = "failover/";
 const KILLS: u64 = 50;
 /// Fewer, because each takes an election timeout.
 const FREEZES: u64 = 11;
+const LOSSES: u64 = 50;
 const PROBE_INTERVAL: Duration = Duration::from_millis(5);
 /// Time under load before a kill. The restarted member connects to all peers meanwhile, and the random part spreads the
 /// kills over the heartbeat interval.
@@ -45,12 +46,22 @@ pub fn killed_process(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     ])
 }
 
-/// A lost machine closes no connection, and neither does a frozen process.
+/// A lost machine closes no connection, and answers no packet.
 pub fn lost_machine(env: &mut Env<'_>) -> Result<Vec<Figure>> {
-    let (outages, _) = fail_over(env, &format!("{PREFIX}lost/"), FREEZES, Member::freeze)?;
+    let (outages, _) = fail_over(env, &format!("{PREFIX}lost/"), LOSSES, Member::vanish)?;
     Ok(vec![
         Figure::less("from the loss to the next write, p50, ms", quantile_ms(&outages, 0.5)),
-        Figure::less("from the loss to the next write, longest, ms", quantile_ms(&outages, 1.0)),
+        Figure::less("from the loss to the next write, p99, ms", quantile_ms(&outages, 0.99)),
+        Figure::neither("losses", outages.len() as f64),
+    ])
+}
+
+/// The kernel of a frozen process still accepts connections, so its followers wait for the election timeout.
+pub fn frozen_process(env: &mut Env<'_>) -> Result<Vec<Figure>> {
+    let (outages, _) = fail_over(env, &format!("{PREFIX}frozen/"), FREEZES, Member::freeze)?;
+    Ok(vec![
+        Figure::less("from the freeze to the next write, p50, ms", quantile_ms(&outages, 0.5)),
+        Figure::less("from the freeze to the next write, longest, ms", quantile_ms(&outages, 1.0)),
     ])
 }
 

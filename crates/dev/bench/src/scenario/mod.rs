@@ -2,6 +2,7 @@
 mod api_server;
 mod big;
 pub mod cluster;
+mod commands;
 mod failover;
 mod flood;
 mod idle;
@@ -104,7 +105,7 @@ pub struct Scenario {
 }
 
 /// Names that select all scenarios that start with them.
-pub const GROUPS: &[&str] = &["kubernetes", "apiserver", "failover", "flood"];
+pub const GROUPS: &[&str] = &["kubernetes", "apiserver", "failover", "flood", "commands"];
 
 #[rustfmt::skip]
 pub const SCENARIOS: &[Scenario] = &[
@@ -169,7 +170,9 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario { name: "failover-3", stage: Stage::Failover(3), run: failover::killed_process,
         description: "three members; the leader is killed 50 times under writes, none of which may be lost" },
     Scenario { name: "lost-leader", stage: Stage::Failover(3), run: failover::lost_machine,
-        description: "the same, but 11 times the leader falls silent, as when its machine is lost" },
+        description: "the same, but all packets of the leader are dropped, as when its machine is lost" },
+    Scenario { name: "frozen-leader", stage: Stage::Failover(3), run: failover::frozen_process,
+        description: "the same, but the leader's process is frozen 11 times" },
     Scenario { name: "fill", stage: Stage::Large, run: large::fill,
         description: "puts of a million keys of 32 bytes, values of 256: 200 clients on 20 connections" },
     Scenario { name: "page", stage: Stage::Large, run: large::page,
@@ -182,6 +185,10 @@ pub const SCENARIOS: &[Scenario] = &[
         description: "restart with the million keys" },
     Scenario { name: "stalls", stage: Stage::Big, run: stalls::stalls,
         description: "500 puts per second during HashKV, snapshot, compaction and defragmentation of 2 GB" },
+    Scenario { name: "commands-20k", stage: Stage::Size, run: |env| commands::commands(env, 20_000),
+        description: "only if named: the commands of the etcdctl and etcdutl beside each etcd, with 20,000 keys of uneven sizes" },
+    Scenario { name: "commands-2m", stage: Stage::Size, run: |env| commands::commands(env, 2_000_000),
+        description: "only if named: the same with 2,000,000 keys" },
     Scenario { name: "join-2g", stage: Stage::Size, run: |env| pods::join(env, 2),
         description: "only if named: adding a member to 2 GB of values of 10 to 20 KB, under 200 puts per second" },
     Scenario { name: "pods-2g", stage: Stage::Size, run: |env| pods::with_defragmentation(env, 2),

@@ -16,7 +16,7 @@ impl World {
         if self.rng.once_in(4) {
             // Together with a pause or a partition, false evidence leads to an election.
             self.trace(id, || "seems to be down".into());
-            self.report_down(id);
+            self.report_down(id, self.any_evidence());
         }
         if self.rng.once_in(4) {
             return self.inject_ailment(id);
@@ -27,7 +27,7 @@ impl World {
                 self.trace(id, || "--- killed".into());
                 self.summary.other_exits += 1;
                 self.end_process(id);
-                self.report_down(id);
+                self.report_down(id, self.any_evidence());
             }
             28..=33 => return self.stop(id),
             34..=45 => self.inject_disk_fault(id),

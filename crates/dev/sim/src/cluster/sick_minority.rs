@@ -203,14 +203,16 @@ impl World {
         Ok(())
     }
 
-    /// Restarts a proxy before the leader again and again. Each member may fall for the false evidence once.
+    /// Gives the same false evidence again and again, as a proxy before the leader does when it restarts. Each member may
+    /// fall for it once.
     fn restart_proxies(&mut self, voters: &[u64]) -> Result<(), String> {
         let early_elections = |world: &World| -> u64 {
             voters.iter().filter_map(|id| world.members[id].process.as_ref()).map(|p| p.early_elections).sum()
         };
         let before = early_elections(self);
+        let evidence = self.any_evidence();
         for _ in 0..10 {
-            self.leader_among(voters).into_iter().for_each(|leader| self.report_down(leader));
+            self.leader_among(voters).into_iter().for_each(|leader| self.report_down(leader, evidence));
             self.serve_clients(voters, PROXY_MS)?;
         }
         match early_elections(self) - before {

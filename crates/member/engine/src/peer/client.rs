@@ -189,7 +189,7 @@ impl Dialer {
         send_timeout: Option<Duration>,
     ) -> BoxFuture<'a, Result<Connected, Error>> {
         Box::pin(async move {
-            if self.permitted.lock().as_ref().is_some_and(|permitted| !permitted.contains(url)) {
+            if !self.permits(url) {
                 return Err(Error::Url(format!(
                     "with --update-peer-urls, {url} is not called, because the members file omits it"
                 )));
@@ -220,6 +220,16 @@ impl Dialer {
                 tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await.map_err(|_| Error::Timeout)??;
             Ok((Box::new(stream), host))
         })
+    }
+
+    /// Returns whether `url` may be called.
+    pub(super) fn permits(&self, url: &str) -> bool {
+        self.permitted.lock().as_ref().is_none_or(|permitted| permitted.contains(url))
+    }
+
+    /// Makes a TCP handshake, and closes the connection.
+    pub(super) async fn knock(&self, address: std::net::SocketAddr) -> std::io::Result<()> {
+        dial(&address.to_string(), self.local_address, None).await.map(drop)
     }
 
     /// Sends a request over a new connection, and returns the response while its body may still be arriving. The

@@ -115,6 +115,10 @@ impl Peer {
                 tasks.push(peers.spawn(stream_reader::run(peers.clone(), peer.clone(), kind)));
             }
             tasks.push(peers.spawn(probe::run(peers.clone(), peer.clone())));
+            let detector = peers.0.deps.failover.clone();
+            tasks.extend(
+                detector.map(|detector| peers.spawn(detector.watch_host(peers.clone(), peer.clone()))),
+            );
         }
         *peer.tasks.lock() = tasks;
         let what = if is_remote { "added new remote peer" } else { "added remote peer" };
@@ -250,6 +254,11 @@ impl Peer {
     /// Records where the member was reached.
     pub(super) fn set_reached(&self, url: &str, host: Option<Host>) {
         self.location.lock().reached = Some((url.into(), host));
+    }
+
+    /// Returns the IP address at which `url` has led to the member, if its last stream came from there.
+    pub(super) fn address_of(&self, url: &str) -> Option<std::net::IpAddr> {
+        self.location.lock().reached.as_ref().filter(|(reached, _)| reached == url)?.1?.0
     }
 
     /// Returns the address at which the member was last reached.

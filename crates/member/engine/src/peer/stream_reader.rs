@@ -10,9 +10,11 @@ use raft::MemberId;
 use thiserror::Error;
 
 use super::codec::{self, Decoder, Kind};
+use super::failure_detector::report_survivor;
 use super::{Peer, Peers, client, identity};
 use grpc::response_body::Body;
 use logging as log;
+use node::Evidence;
 
 /// Pause before the stream is reopened, except after a timeout.
 const RETRY: Duration = Duration::from_millis(100);
@@ -155,12 +157,12 @@ async fn dial(peers: &Peers, peer: &Peer, kind: Kind, url: &str) -> Result<Incom
         StatusCode::OK => {
             peer.set_reached(url, response.extensions().get().copied());
             let incarnation = identity::header_str(response.headers(), identity::INCARNATION);
-            if peer.observe(&"", |contact, now| contact.stream_opened(incarnation, now)) {
-                log::warning!(
-                    "a peer that refused connections was running; elections wait for the election timeout for now",
-                    "remote-peer-id" = remote.to_string()
-                );
-                peers.input(node::Input::PeerSurvived);
+            let refuted = peer.observe(&"", |contact, now| contact.stream_opened(incarnation, now));
+            if refuted.down {
+                report_survivor(peers, peer, Evidence::RefusedPort);
+            }
+            if refuted.lost {
+                report_survivor(peers, peer, Evidence::SilentHost);
             }
             Ok(response.into_body())
         }
@@ -220,10 +222,13 @@ async fn read(peers: &Peers, peer: &Peer, kind: Kind, mut body: Incoming) -> Err
             None if is_over => return client::Error::Timeout.into(),
             None => continue,
         };
-        peer.observe(&"", |contact, now| {
-            contact.hear(now);
+        let was_lost = peer.observe(&"", |contact, now| {
             contact.received_parts += u64::from(piece.len() >= node::LARGE_BYTES);
+            contact.hear(now)
         });
+        if was_lost {
+            report_survivor(peers, peer, Evidence::SilentHost);
+        }
         peer.received_bytes.add(piece.len() as u64);
         decoder.push_copy(&piece);
         drop(piece);

@@ -357,9 +357,13 @@ impl Raft {
                     self.log_resignation(resignation);
                 }
                 Work::Sickness(sickness) => self.leadership.publish_sickness(sickness),
-                Work::EarlyElection => {
+                Work::EarlyElection(evidence) => {
+                    let reason = match evidence {
+                        node::Evidence::RefusedPort => "the leader refuses connections",
+                        node::Evidence::SilentHost => "the leader's host does not answer",
+                    };
                     log::warning!(
-                        "the leader refuses connections; starting an election without waiting for the election timeout",
+                        format!("{reason}; starting an election without waiting for the election timeout"),
                         "local-member-id" = self.consensus.node().raft().id().to_string(),
                         "leader-member-id" = self.leadership.soft_state().leader.to_string()
                     );
