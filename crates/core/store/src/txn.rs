@@ -105,18 +105,22 @@ pub fn read_of_delete(r: &pb::DeleteRangeRequest, scope: ReadScope) -> Option<Ra
 /// Returns the queries for the records that a txn may read, whichever branches it selects.
 #[must_use]
 pub fn possible_reads(r: &pb::TxnRequest, scope: ReadScope) -> Vec<RangeQuery> {
-    let mut reads =
-        Vec::from_iter(r.compare.iter().filter(|compare| !is_indexed(compare)).map(compare_query));
+    let mut reads = Vec::new();
+    add_possible_reads(r, scope, &mut reads);
+    reads
+}
+
+fn add_possible_reads(r: &pb::TxnRequest, scope: ReadScope, reads: &mut Vec<RangeQuery>) {
+    reads.extend(r.compare.iter().filter(|compare| !is_indexed(compare)).map(compare_query));
     for op in r.success.iter().chain(&r.failure) {
         match &op.request {
             Some(Op::RequestRange(range)) if scope == ReadScope::All => reads.push(range::query(range)),
             Some(Op::RequestPut(put)) => reads.extend(read_of_put(put, scope)),
             Some(Op::RequestDeleteRange(delete)) => reads.extend(read_of_delete(delete, scope)),
-            Some(Op::RequestTxn(nested)) => reads.extend(possible_reads(nested, scope)),
+            Some(Op::RequestTxn(nested)) => add_possible_reads(nested, scope, reads),
             Some(Op::RequestRange(_)) | None => {}
         }
     }
-    reads
 }
 
 /// Returns whether a range of a txn names a revision, in any branch.

@@ -308,7 +308,7 @@ fn names_too_long_for_a_database_key_are_rejected() {
     }
     machine.store().commit().unwrap();
     machine.reopen();
-    assert_eq!(machine.store().reader().auth().users.len(), 1);
+    assert_eq!(machine.store().reader().auth().users.size(), 1);
 }
 
 #[test]

@@ -1,7 +1,5 @@
 //! Executes auth requests. Each one checks its arguments, then changes the state in memory and in the database.
 
-use std::sync::Arc;
-
 use backend::{Backend, Bucket};
 use base64::engine::general_purpose::{GeneralPurpose, PAD};
 use base64::{Engine as _, alphabet};
@@ -75,8 +73,9 @@ impl AuthChange<'_> {
         if self.state.enabled && r.name == ROOT {
             return Err(ApplyError::InvalidAuthManagement);
         }
-        let user = self.state.users.remove(&r.name).ok_or(ApplyError::UserNotFound)?;
+        let user = self.state.users.get(&r.name).ok_or(ApplyError::UserNotFound)?;
         self.backend.delete(Bucket::AuthUsers, &user.record.name);
+        self.state.remove_user(&r.name);
         self.next_revision();
         Ok(())
     }
@@ -144,12 +143,11 @@ impl AuthChange<'_> {
         if self.state.enabled && r.role == ROOT {
             return Err(ApplyError::InvalidAuthManagement);
         }
-        let role = self.state.roles.remove(&r.role).ok_or(ApplyError::RoleNotFound)?;
+        let role = self.state.roles.get(&r.role).ok_or(ApplyError::RoleNotFound)?;
         self.backend.delete(Bucket::AuthRoles, &role.name);
-        let holders = self.state.users.values().filter(|u| u.has_role(&r.role));
-        let changed: Vec<authpb::User> = holders.map(|u| without_role(&u.record, &r.role)).collect();
-        for user in changed {
-            self.put_user(user);
+        self.state.roles.remove_mut(&r.role);
+        for user in self.state.holders_of(&r.role) {
+            self.put_user(without_role(&user, &r.role));
         }
         self.next_revision();
         Ok(())
@@ -193,9 +191,7 @@ impl AuthChange<'_> {
 
     fn put_role(&mut self, role: Role) {
         record::put_role(self.backend, &role);
-        let name = String::from_utf8_lossy(&role.name).into_owned();
-        self.state.roles.insert(name.clone(), Arc::new(role));
-        self.state.refresh_users_with_role(&name);
+        self.state.put_role(role);
     }
 
     fn next_revision(&mut self) {

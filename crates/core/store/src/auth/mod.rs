@@ -5,10 +5,10 @@ pub mod perms;
 pub(crate) mod record;
 mod session;
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use proto::authpb;
+use rpds::{RedBlackTreeMapSync as Map, RedBlackTreeSetSync as Set};
 
 use crate::ApplyError;
 use perms::{KeyRange, UserPermissions};
@@ -36,15 +36,28 @@ impl Identity<'_> {
 }
 
 /// A user with its effective permissions.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug)]
 pub struct User {
     /// The stored record.
     pub record: authpb::User,
-    /// Union of the permissions of all its roles.
-    pub permissions: UserPermissions,
+    roles: Vec<Arc<authpb::Role>>,
+    /// Computed at the first check, so that a series of grants does not compute it for each.
+    permissions: OnceLock<UserPermissions>,
+}
+
+impl PartialEq for User {
+    fn eq(&self, other: &User) -> bool {
+        self.record == other.record && self.roles == other.roles
+    }
 }
 
 impl User {
+    /// Returns the union of the permissions of all its roles.
+    fn permissions(&self) -> &UserPermissions {
+        let granted = self.roles.iter().flat_map(|role| &role.key_permission);
+        self.permissions.get_or_init(|| UserPermissions::from_permissions(granted))
+    }
+
     /// Returns whether the user has the role root.
     #[must_use]
     pub fn is_root(&self) -> bool {
@@ -72,9 +85,11 @@ pub struct AuthState {
     /// Incremented by each change, starting from 1.
     pub revision: u64,
     /// Users by name.
-    pub users: BTreeMap<String, Arc<User>>,
+    pub users: Map<String, Arc<User>>,
     /// Roles by name.
-    pub roles: BTreeMap<String, Arc<authpb::Role>>,
+    pub roles: Map<String, Arc<authpb::Role>>,
+    /// The names of a role and of a user who has it.
+    pub(crate) holders: Set<(String, String)>,
 }
 
 impl AuthState {
@@ -147,26 +162,42 @@ impl AuthState {
             return Err(ApplyError::AuthOldRevision);
         }
         let user = self.users.get(identity.user).ok_or(ApplyError::PermissionDenied)?;
-        if user.is_root() || covers(&user.permissions) { Ok(()) } else { Err(ApplyError::PermissionDenied) }
+        if user.is_root() || covers(user.permissions()) { Ok(()) } else { Err(ApplyError::PermissionDenied) }
     }
 
     pub(crate) fn put_user(&mut self, record: authpb::User) {
-        let permissions = self.permissions_of(&record);
         let name = String::from_utf8_lossy(&record.name).into_owned();
-        self.users.insert(name, Arc::new(User { record, permissions }));
+        self.remove_user(&name);
+        record.roles.iter().for_each(|role| self.holders.insert_mut((role.clone(), name.clone())));
+        self.link_roles(name, record);
     }
 
-    /// Updates the permissions of all users that have the role.
-    pub(crate) fn refresh_users_with_role(&mut self, role: &str) {
-        let holders: Vec<authpb::User> =
-            self.users.values().filter(|u| u.has_role(role)).map(|u| u.record.clone()).collect();
-        for record in holders {
-            self.put_user(record);
+    pub(crate) fn remove_user(&mut self, name: &str) {
+        for role in self.users.get(name).iter().flat_map(|user| &user.record.roles) {
+            self.holders.remove_mut(&(role.clone(), name.to_owned()));
+        }
+        self.users.remove_mut(name);
+    }
+
+    /// Adds or replaces a role, also for the users who have it.
+    pub(crate) fn put_role(&mut self, role: authpb::Role) {
+        let name = String::from_utf8_lossy(&role.name).into_owned();
+        self.roles.insert_mut(name.clone(), Arc::new(role));
+        for record in self.holders_of(&name) {
+            self.link_roles(String::from_utf8_lossy(&record.name).into_owned(), record);
         }
     }
 
-    fn permissions_of(&self, user: &authpb::User) -> UserPermissions {
-        let roles = user.roles.iter().filter_map(|name| self.roles.get(name));
-        UserPermissions::from_permissions(roles.flat_map(|role| role.key_permission.iter()))
+    pub(crate) fn holders_of(&self, role: &str) -> Vec<authpb::User> {
+        let holders = self.holders.range((role.to_owned(), String::new())..);
+        holders
+            .take_while(|(held, _)| held == role)
+            .map(|(_, user)| self.users[user].record.clone())
+            .collect()
+    }
+
+    fn link_roles(&mut self, name: String, record: authpb::User) {
+        let roles = record.roles.iter().filter_map(|role| self.roles.get(role)).cloned().collect();
+        self.users.insert_mut(name, Arc::new(User { record, roles, permissions: OnceLock::new() }));
     }
 }

@@ -1,6 +1,5 @@
 //! Reads and writes the buckets `auth`, `authUsers` and `authRoles`.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use backend::schema::auth as key;
@@ -21,7 +20,7 @@ pub(crate) fn load(backend: &mut Backend) -> Result<AuthState, Error> {
         let (name, value) = record?;
         let role = authpb::Role::decode(value).map_err(|e| damaged(Bucket::AuthRoles, &name, e))?;
         let name = decode_name(Bucket::AuthRoles, &name, &role.name, &state.roles)?;
-        state.roles.insert(name, Arc::new(role));
+        state.roles.insert_mut(name, Arc::new(role));
     }
     for record in backend.range(Bucket::AuthUsers, b"", None) {
         let (name, value) = record?;
@@ -52,7 +51,7 @@ fn decode_name<T>(
     bucket: Bucket,
     key: &[u8],
     in_record: &[u8],
-    known: &BTreeMap<String, T>,
+    known: &super::Map<String, T>,
 ) -> Result<String, Error> {
     let name = String::from_utf8_lossy(key).into_owned();
     if name.as_bytes() != key && key != in_record {

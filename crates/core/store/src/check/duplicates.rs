@@ -5,8 +5,8 @@
 //! - The two branches of a nested txn never conflict with each other, because only one of them is executed.
 //! - A nested txn may delete a key that an earlier nested txn puts, but not the reverse.
 
-use std::collections::BTreeSet;
-use std::ops::Bound::{Excluded, Included};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request as Op;
@@ -19,20 +19,40 @@ struct TouchedKeys<'a> {
     puts: BTreeSet<&'a [u8]>,
     /// Keys deleted one by one.
     deletes: BTreeSet<&'a [u8]>,
-    /// Deleted ranges as start and end. The end is compared literally.
-    ranges: Vec<(&'a [u8], &'a [u8])>,
+    /// The union of the deleted ranges, as disjoint ranges by their start. The end is compared literally.
+    ranges: BTreeMap<&'a [u8], &'a [u8]>,
 }
 
 impl<'a> TouchedKeys<'a> {
     /// Returns an error if one of the keys was put or deleted before.
     fn check_puts(&self, keys: &BTreeSet<&[u8]>) -> Result<(), ApplyError> {
-        let contains_key_of = |&(from, end): &(&[u8], &[u8])| {
-            from < end && keys.range::<[u8], _>((Included(from), Excluded(end))).next().is_some()
+        let is_in_range = if keys.len() < self.ranges.len() {
+            keys.iter().any(|key| self.range_before(key).is_some_and(|(_, end)| *key < end))
+        } else {
+            let first_in = |from, end| keys.range::<[u8], _>((Included(from), Excluded(end))).next();
+            self.ranges.iter().any(|(from, end)| first_in(*from, *end).is_some())
         };
-        let is_free = keys.is_disjoint(&self.puts)
-            && keys.is_disjoint(&self.deletes)
-            && !self.ranges.iter().any(contains_key_of);
+        let is_free = keys.is_disjoint(&self.puts) && keys.is_disjoint(&self.deletes) && !is_in_range;
         if is_free { Ok(()) } else { Err(ApplyError::DuplicateKey) }
+    }
+
+    /// Returns the last range that starts at or before `key`.
+    fn range_before(&self, key: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
+        let last = self.ranges.range::<[u8], _>((Unbounded, Included(key))).next_back();
+        last.map(|(from, end)| (*from, *end))
+    }
+
+    fn add_range(&mut self, mut from: &'a [u8], mut end: &'a [u8]) {
+        if from >= end {
+            return;
+        }
+        while let Some((known_from, known_end)) = self.range_before(end)
+            && known_end >= from
+        {
+            self.ranges.remove(known_from);
+            (from, end) = (from.min(known_from), end.max(known_end));
+        }
+        self.ranges.insert(from, end);
     }
 
     /// Adds the keys of `other`. Inserts the smaller set into the larger one, because txns may be deeply nested.
@@ -43,7 +63,10 @@ impl<'a> TouchedKeys<'a> {
             }
             all.extend(std::mem::take(more));
         }
-        self.ranges.append(&mut other.ranges);
+        if self.ranges.len() < other.ranges.len() {
+            std::mem::swap(&mut self.ranges, &mut other.ranges);
+        }
+        other.ranges.into_iter().for_each(|(from, end)| self.add_range(from, end));
     }
 }
 
@@ -59,7 +82,7 @@ fn touched_keys(ops: &[pb::RequestOp]) -> Result<TouchedKeys<'_>, ApplyError> {
             Some(Op::RequestDeleteRange(r)) if r.range_end.is_empty() => {
                 all.deletes.insert(&r.key);
             }
-            Some(Op::RequestDeleteRange(r)) => all.ranges.push((&r.key, &r.range_end)),
+            Some(Op::RequestDeleteRange(r)) => all.add_range(&r.key, &r.range_end),
             _ => {}
         }
     }
@@ -144,6 +167,22 @@ mod tests {
         ];
         for (name, ops, is_valid) in table {
             assert_eq!(check(&ops).is_ok(), is_valid, "{name}");
+        }
+    }
+
+    #[test]
+    #[cfg_attr(miri, ignore = "takes minutes")]
+    fn put_conflicts_exactly_with_the_ranges_that_contain_it() {
+        let mut random = fastrand::Rng::with_seed(1);
+        for _ in 0..5000 {
+            let mut key = || random.char('a'..='l').to_string();
+            let ranges = [(); 4].map(|()| (key(), key()));
+            let keys = BTreeSet::from([key(), key()]);
+            let mut ops =
+                Vec::from_iter(ranges.iter().map(|(from, end)| txn(vec![delete(from, end)], vec![])));
+            ops.extend(keys.iter().map(|key| put(key)));
+            let is_free = keys.iter().all(|key| ranges.iter().all(|(from, end)| !(from..end).contains(&key)));
+            assert_eq!(check(&ops).is_ok(), is_free, "{ranges:?} {keys:?}");
         }
     }
 
