@@ -95,15 +95,15 @@ impl FieldWriter<'_> {
     }
 
     fn key_value(&mut self, prefix: &str, kv: &KeyValue) -> PrintResult {
-        self.line(&format!("{prefix}Key"), quote(&kv.key))?;
-        self.line(&format!("{prefix}CreateRevision"), kv.create_revision)?;
-        self.line(&format!("{prefix}ModRevision"), kv.mod_revision)?;
-        self.line(&format!("{prefix}Version"), kv.version)?;
-        self.line(&format!("{prefix}Value"), quote(&kv.value))?;
+        writeln!(self.out, "\"{prefix}Key\" : {}", quote(&kv.key))?;
+        writeln!(self.out, "\"{prefix}CreateRevision\" : {}", kv.create_revision)?;
+        writeln!(self.out, "\"{prefix}ModRevision\" : {}", kv.mod_revision)?;
+        writeln!(self.out, "\"{prefix}Version\" : {}", kv.version)?;
+        writeln!(self.out, "\"{prefix}Value\" : {}", quote(&kv.value))?;
         if self.hex {
-            self.line(&format!("{prefix}Lease"), format_args!("{:016x}", kv.lease))
+            Ok(writeln!(self.out, "\"{prefix}Lease\" : {:016x}", kv.lease)?)
         } else {
-            self.line(&format!("{prefix}Lease"), kv.lease)
+            Ok(writeln!(self.out, "\"{prefix}Lease\" : {}", kv.lease)?)
         }
     }
 

@@ -1,6 +1,6 @@
 //! The format `json`: a single line in the field order of Go. Zero values are omitted; ids are numbers, byte strings
 //! base64.
-use std::fmt::Display;
+use std::fmt::{Display, Write as _};
 use std::io::Write;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
@@ -12,23 +12,28 @@ use proto::mvccpb::{Event, KeyValue};
 
 use super::{EndpointResponse, Health, Output, PrintResult, Style};
 
+/// Bytes that the object of a key usually has beside the key and the value.
+const KEY_VALUE_NAMES_AND_NUMBERS: usize = 160;
+
 /// Builder for JSON objects. Most methods omit zero values.
 #[derive(Default)]
 struct Object(String);
 
 impl Object {
+    /// Begins a field. Its `name` needs no escapes.
+    fn field(&mut self, name: &str) -> &mut String {
+        self.0.extend([if self.0.is_empty() { "{\"" } else { ",\"" }, name, "\":"]);
+        &mut self.0
+    }
+
     fn raw(mut self, name: &str, value: &str) -> Object {
-        if !self.0.is_empty() {
-            self.0.push(',');
-        }
-        self.0 += &quote(name);
-        self.0.push(':');
-        self.0 += value;
+        self.field(name).push_str(value);
         self
     }
 
-    fn required_field(self, name: &str, value: impl Display) -> Object {
-        self.raw(name, &value.to_string())
+    fn required_field(mut self, name: &str, value: impl Display) -> Object {
+        let _ = write!(self.field(name), "{value}");
+        self
     }
 
     fn number<N: Display + Default + PartialEq>(self, name: &str, value: N) -> Object {
@@ -43,8 +48,11 @@ impl Object {
         if value.is_empty() { self } else { self.raw(name, &quote(value)) }
     }
 
-    fn bytes(self, name: &str, value: &[u8]) -> Object {
-        if value.is_empty() { self } else { self.raw(name, &base64(value)) }
+    fn bytes(mut self, name: &str, value: &[u8]) -> Object {
+        if !value.is_empty() {
+            push_base64(self.field(name), value);
+        }
+        self
     }
 
     fn object(self, name: &str, value: Option<Object>) -> Object {
@@ -54,21 +62,34 @@ impl Object {
         }
     }
 
-    fn list(self, name: &str, values: Vec<String>) -> Object {
-        if values.is_empty() { self } else { self.raw(name, &array(&values)) }
+    fn list(mut self, name: &str, values: impl ExactSizeIterator<Item = String>) -> Object {
+        if values.len() > 0 {
+            push_array(self.field(name), values);
+        }
+        self
     }
 
     fn texts(self, name: &str, values: &[String]) -> Object {
-        self.list(name, values.iter().map(|text| quote(text)).collect())
+        self.list(name, values.iter().map(|text| quote(text)))
     }
 
     fn finish(self) -> String {
-        format!("{{{}}}", self.0)
+        if self.0.is_empty() { "{}".to_owned() } else { self.0 + "}" }
     }
 }
 
-fn array(values: &[String]) -> String {
-    format!("[{}]", values.join(","))
+fn push_array(json: &mut String, values: impl Iterator<Item = String>) {
+    json.push('[');
+    for (index, value) in values.enumerate() {
+        json.extend([if index == 0 { "" } else { "," }, &value]);
+    }
+    json.push(']');
+}
+
+fn array(values: impl Iterator<Item = String>) -> String {
+    let mut json = String::new();
+    push_array(&mut json, values);
+    json
 }
 
 /// Quotes a string like Go, which also escapes `<`, `>`, `&` and the line separators.
@@ -76,9 +97,11 @@ pub fn quote(text: &str) -> String {
     golang::escape_json(serde_json::Value::from(text).to_string())
 }
 
-/// Returns padded base64 in quotes.
-fn base64(bytes: &[u8]) -> String {
-    format!("\"{}\"", BASE64_STANDARD.encode(bytes))
+/// Appends padded base64 in quotes.
+fn push_base64(json: &mut String, bytes: &[u8]) {
+    json.push('"');
+    BASE64_STANDARD.encode_string(bytes, json);
+    json.push('"');
 }
 
 pub fn write(output: &Output<'_>, style: Style, out: &mut dyn Write) -> PrintResult {
@@ -101,12 +124,9 @@ fn render(output: &Output<'_>, hex: bool) -> String {
         Output::LeaseRevoke { response, .. } => with_header(&response.header).finish(),
         Output::LeaseTimeToLive { response, .. } => time_to_live(response),
         Output::Leases(response) => {
-            let leases: Vec<_> = response
-                .leases
-                .iter()
-                .map(|l| Object::default().required_field("id", l.id).finish())
-                .collect();
-            flat_header(&response.header).raw("leases", &array(&leases)).finish()
+            let leases =
+                response.leases.iter().map(|l| Object::default().required_field("id", l.id).finish());
+            flat_header(&response.header).raw("leases", &array(leases)).finish()
         }
         Output::LeaseKeepAlive(response) => flat_header(&response.header)
             .required_field("ID", response.id)
@@ -126,7 +146,7 @@ fn render(output: &Output<'_>, hex: bool) -> String {
             let alarm = |alarm: &AlarmMember| {
                 Object::default().number("memberID", alarm.member_id).number("alarm", alarm.alarm).finish()
             };
-            with_header(&response.header).list("alarms", response.alarms.iter().map(alarm).collect()).finish()
+            with_header(&response.header).list("alarms", response.alarms.iter().map(alarm)).finish()
         }
         Output::MoveLeader { response, .. } => with_header(&response.header).finish(),
         Output::Downgrade { response, .. } => {
@@ -154,7 +174,7 @@ fn render_auth(output: &Output<'_>) -> String {
             return with_header(&response.header).texts("roles", &response.roles).finish();
         }
         Output::RoleGet { response, .. } => {
-            let permissions = response.perm.iter().map(permission).collect();
+            let permissions = response.perm.iter().map(permission);
             return with_header(&response.header).list("perm", permissions).finish();
         }
         Output::UserAdd { response, .. } => &response.header,
@@ -189,7 +209,7 @@ fn flat_header(head: &Option<ResponseHeader>) -> Object {
 }
 
 fn key_value(kv: &KeyValue) -> Object {
-    Object::default()
+    Object(String::with_capacity((kv.key.len() + kv.value.len()) * 4 / 3 + KEY_VALUE_NAMES_AND_NUMBERS))
         .bytes("key", &kv.key)
         .number("create_revision", kv.create_revision)
         .number("mod_revision", kv.mod_revision)
@@ -198,8 +218,8 @@ fn key_value(kv: &KeyValue) -> Object {
         .number("lease", kv.lease)
 }
 
-fn key_values(kvs: &[KeyValue]) -> Vec<String> {
-    kvs.iter().map(|kv| key_value(kv).finish()).collect()
+fn key_values(kvs: &[KeyValue]) -> impl ExactSizeIterator<Item = String> {
+    kvs.iter().map(|kv| key_value(kv).finish())
 }
 
 fn range(response: &RangeResponse) -> Object {
@@ -232,7 +252,7 @@ fn txn(response: &TxnResponse) -> Object {
     };
     with_header(&response.header)
         .flag("succeeded", response.succeeded)
-        .list("responses", response.responses.iter().map(operation).collect())
+        .list("responses", response.responses.iter().map(operation))
 }
 
 fn watch(response: &WatchResponse) -> String {
@@ -254,7 +274,11 @@ fn watch(response: &WatchResponse) -> String {
 }
 
 fn time_to_live(response: &LeaseTimeToLiveResponse) -> String {
-    let keys = list_or_null(&response.keys, |key: &Bytes| base64(key));
+    let keys = list_or_null(&response.keys, |key: &Bytes| {
+        let mut json = String::new();
+        push_base64(&mut json, key);
+        json
+    });
     flat_header(&response.header)
         .required_field("id", response.id)
         .required_field("ttl", response.ttl)
@@ -265,7 +289,7 @@ fn time_to_live(response: &LeaseTimeToLiveResponse) -> String {
 
 /// Formats member responses. Only these use `--hex`, and then always contain `header` and `members`.
 fn members(head: &Option<ResponseHeader>, added: Option<&Member>, members: &[Member], hex: bool) -> String {
-    let all: Vec<_> = members.iter().map(|each| member(each, hex).finish()).collect();
+    let all = members.iter().map(|each| member(each, hex).finish());
     let added = added.map(|added| member(added, hex));
     if !hex {
         return with_header(head).object("member", added).list("members", all).finish();
@@ -279,7 +303,7 @@ fn members(head: &Option<ResponseHeader>, added: Option<&Member>, members: &[Mem
     Object::default()
         .object("header", Some(header))
         .object("member", added)
-        .raw("members", &array(&all))
+        .raw("members", &array(all))
         .finish()
 }
 
@@ -301,7 +325,7 @@ fn id(id: u64) -> String {
 }
 
 fn list_or_null<T>(all: &[T], each: impl FnMut(&T) -> String) -> String {
-    if all.is_empty() { "null".to_owned() } else { array(&all.iter().map(each).collect::<Vec<_>>()) }
+    if all.is_empty() { "null".to_owned() } else { array(all.iter().map(each)) }
 }
 
 fn health(health: &Health) -> String {

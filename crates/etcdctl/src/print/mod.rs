@@ -18,6 +18,9 @@ use proto::etcdserverpb::*;
 use crate::failure::{Failure, code};
 use crate::flag::Flags;
 
+/// The usual capacity of a pipe.
+const PIPE_BYTES: usize = 64 << 10;
+
 /// Output format and options.
 #[derive(Clone, Copy)]
 pub struct Style {
@@ -110,7 +113,7 @@ impl Style {
 
     /// Prints a result on stdout.
     pub fn show(self, output: &Output<'_>) -> Result<(), Failure> {
-        let mut out = io::BufWriter::new(Stdout);
+        let mut out = io::BufWriter::with_capacity(PIPE_BYTES, Stdout);
         let printed = self.write(output, &mut out).and_then(|()| Ok(out.flush()?));
         match printed {
             Ok(()) => Ok(()),

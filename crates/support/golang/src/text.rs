@@ -15,7 +15,17 @@ pub fn quote(text: impl AsRef<[u8]>) -> String {
     let mut text = String::with_capacity(bytes.len() + 2);
     text.push('"');
     for chunk in bytes.utf8_chunks() {
-        chunk.valid().chars().for_each(|c| push_quoted(&mut text, c));
+        let mut rest = chunk.valid();
+        while let Some(at) =
+            rest.bytes().position(|byte| !matches!(byte, b' '..=b'~') || matches!(byte, b'"' | b'\\'))
+        {
+            let (plain, special) = rest.split_at(at);
+            let mut special = special.chars();
+            text.push_str(plain);
+            special.next().into_iter().for_each(|c| push_quoted(&mut text, c));
+            rest = special.as_str();
+        }
+        text.push_str(rest);
         for byte in chunk.invalid() {
             let _ = write!(text, "\\x{byte:02x}");
         }
@@ -34,7 +44,6 @@ fn push_quoted(text: &mut String, c: char) {
     let code = u32::from(c);
     let _ = match c {
         '"' | '\\' => write!(text, "\\{c}"),
-        ' '..='~' => write!(text, "{c}"),
         '\u{7}' => write!(text, "\\a"),
         '\u{8}' => write!(text, "\\b"),
         '\u{b}' => write!(text, "\\v"),

@@ -49,8 +49,12 @@ fn status(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     let path = file::path(arg);
     file::exists(&path)?;
     let format = Format::from_flags(flags)?;
-    let status = Status::of(&path, flags)?;
-    check_hash(&path)?;
+    let (status, hash) = std::thread::scope(|scope| {
+        let hashing = scope.spawn(|| check_hash(&path));
+        (Status::of(&path, flags), hashing.join())
+    });
+    let status = status?;
+    hash.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
     print(
         format,
         &status,
@@ -70,11 +74,7 @@ fn check_hash(path: &Path) -> Result<(), Failure> {
     if !source.has_hash {
         return Ok(());
     }
-    let progress = progress::bytes("checking the hash", source.len());
-    let hash = source.read(|part| {
-        progress.add(part.len() as u64);
-        Ok(())
-    })?;
+    let hash = source.read(|_| Ok(()))?;
     source.check(hash).map_err(|error| {
         let advice = "use another snapshot, or restore this one with --skip-hash-check if you have edited it";
         Failure::new(code::GENERAL, format!("{}: {error}; {advice}", path.display()))
