@@ -148,7 +148,8 @@ impl Dialer {
                 Ok(Ok(session)) => return Ok(Box::new(session)),
                 Ok(Err(error)) if *error.kind() == ErrorKind::NotTls => (Obstacle::NoTls, error),
                 Ok(Err(error)) => (Obstacle::Closed, error),
-                Err(_) => (Obstacle::SilentServer, other("i/o timeout")),
+                // A probe without TLS would wait in the server's queue, and count as a failed handshake later.
+                Err(_) => return Err(handshake_failed(Obstacle::SilentServer, &other("i/o timeout"))),
             };
         if let Some((obstacle, cause)) = self.advisor().explain(&error) {
             return Err(DialError::Fault(Fault { obstacle, ..self.fault(cause) }));
@@ -156,7 +157,7 @@ impl Dialer {
         if self.speaks_plain_http().await {
             return Err(self.fault_error(self.advisor().explain_plaintext_server(&self.endpoint)));
         }
-        Err(DialError::Temporary(obstacle, format!("transport: authentication handshake failed: {error}")))
+        Err(handshake_failed(obstacle, &error))
     }
 
     /// Finds out why the protocol check of a connection failed with `error`. Returns `None` if the next connection may
@@ -218,6 +219,10 @@ impl Dialer {
         let url = self.endpoint.url(self.uses_tls);
         Fault { obstacle: Obstacle::Tls, text: format!("cannot connect to {url}: {cause}") }
     }
+}
+
+fn handshake_failed(obstacle: Obstacle, error: &tls::Error) -> DialError {
+    DialError::Temporary(obstacle, format!("transport: authentication handshake failed: {error}"))
 }
 
 /// Sends the client's HTTP/2 preface and waits for that of the server.

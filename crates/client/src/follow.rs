@@ -38,7 +38,8 @@ pub enum Update {
     Put(KeyValue),
     /// The key was deleted. Only `key` and `mod_revision` are set.
     Delete(KeyValue),
-    /// The puts since the last reset are all keys of the prefix at one revision. Changes follow.
+    /// The puts since the last reset are all keys of the prefix at one revision. Changes follow. If the cluster was restored
+    /// while they were read, they may be from both histories, and a reset follows at once.
     Synced,
 }
 

@@ -26,8 +26,10 @@ pub struct Port {
     pub failed: Vec<FailedHandshakes>,
     /// The key IDs of the certificates in the CA file.
     pub trusted_key_ids: Vec<String>,
-    /// What this member presents on new connections.
+    /// What this member presents on new connections. `None` without TLS, or if the certificate and its key do not fit.
     pub own_certificate: Option<Certificate>,
+    /// Whether a certificate file is configured, but `own_certificate` is `None`.
+    pub has_unusable_certificate: bool,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]

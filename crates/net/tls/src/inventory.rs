@@ -32,8 +32,17 @@ impl ClientCertificate {
 }
 
 /// Describes the first certificate of a file, if it can be read.
-pub fn first_certificate(path: &str) -> Option<ClientCertificate> {
+fn first_certificate(path: &str) -> Option<ClientCertificate> {
     Some(ClientCertificate::new(&parse(pem::certificates(path).ok()?.first()?).ok()?))
+}
+
+/// Describes the certificate that a listener presents. Returns `None` if it or its key file cannot be used.
+pub fn own_certificate(files: &crate::Files) -> Option<ClientCertificate> {
+    // A check of a key in a token would log in to that token.
+    if !files.key_file.starts_with(pem::PKCS11) {
+        pem::key_pair(&files.cert_file, &files.key_file).ok()?;
+    }
+    first_certificate(&files.cert_file)
 }
 
 /// Returns the identifiers of the keys in a CA file, in hexadecimal digits. Returns none if it cannot be read.

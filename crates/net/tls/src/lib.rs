@@ -49,7 +49,7 @@ pub use event::{Event, report_events};
 pub use expiry::{Expiry, certificate_expiries, server_expiry};
 pub use files::{ClientFiles, Files};
 pub use generate::{SelfSignedCert, generate_self_signed};
-pub use inventory::{first_certificate, key_ids};
+pub use inventory::{key_ids, own_certificate};
 pub use long_reads::LongReads;
 pub use revocation::check_revocation_list;
 pub use rustls::AlertDescription as Alert;

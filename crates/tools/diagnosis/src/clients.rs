@@ -10,3 +10,9 @@ pub async fn report(client: &Client) -> Result<Option<Report>, QueryError> {
     report
         .map_err(|error| format!("its report cannot be read ({error}); use a newer etcdctl").as_str().into())
 }
+
+/// Returns the names of the certificates whose files a member cannot use.
+pub(crate) fn unusable_certificates(report: &Report) -> impl Iterator<Item = &'static str> {
+    let ports = [("server", &report.clients), ("peer", &report.peers)];
+    ports.into_iter().filter(|(_, port)| port.has_unusable_certificate).map(|(name, _)| name)
+}

@@ -160,6 +160,8 @@ pub struct MemberResponses {
     pub load: Option<usage::Report>,
     /// The number of client connections. `None` for Go etcd, and for users without the role root.
     pub connections: Option<usize>,
+    /// `server` and `peer`, if the files of that certificate cannot be used. Known under the same conditions.
+    pub unusable_certificates: Vec<&'static str>,
     /// File names and contents.
     pub pages: Vec<(&'static str, String)>,
     /// How far the clock of the member is ahead of the local one, in seconds.
@@ -255,6 +257,7 @@ async fn collect_public(client: &Client, report: &Report) -> Option<Report> {
             details,
             load,
             connections: None,
+            unusable_certificates: Vec::new(),
             pages,
             clock_ahead_s,
             certificates,
@@ -358,6 +361,7 @@ async fn query_member(
         metrics,
         details,
         load,
+        unusable_certificates: connections.iter().flat_map(crate::clients::unusable_certificates).collect(),
         connections: connections.map(|report| report.clients.open.len() + report.clients.omitted),
         pages,
         clock_ahead_s,

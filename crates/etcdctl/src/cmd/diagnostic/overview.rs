@@ -32,21 +32,26 @@ pub struct Member {
     pub certificate_days_left: Option<i64>,
 }
 
-/// The latest state that can be restored, if there is one.
+/// The latest state that a check has found restorable, if there is one.
 #[derive(Serialize)]
 pub struct Backup {
     pub revision: Option<i64>,
     pub time: Option<String>,
+    /// The age of the oldest change that is not uploaded, or 0.
+    pub lag_seconds: Option<f64>,
 }
 
 impl<'a> Overview<'a> {
     pub fn new(report: &Report, findings: &'a [Finding]) -> Overview<'a> {
         let responding = || report.members.iter().flat_map(|member| &member.responses);
         let backups =
-            responding().map(|responses| &responses.details["backup"]).filter(|backup| backup.is_object());
-        let latest = backups
+            || responding().map(|responses| &responses.details["backup"]).filter(|backup| backup.is_object());
+        let latest = backups()
             .max_by_key(|backup| (backup["timeline"].as_u64(), backup["restorable"]["index"].as_u64()));
+        // The others learn of an upload later.
+        let shipper = backups().find(|backup| backup["is_shipping"] == true);
         let backup = latest.map(|backup| Backup {
+            lag_seconds: shipper.unwrap_or(backup)["lag_seconds"].as_f64(),
             revision: backup["restorable"]["revision"].as_i64(),
             time: backup["restorable"]["time"].as_str().map(String::from),
         });

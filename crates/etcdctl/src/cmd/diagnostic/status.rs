@@ -96,8 +96,13 @@ fn row(member: &Member) -> Vec<String> {
 
 fn backup(overview: &Overview<'_>) -> String {
     match &overview.backup {
-        Some(Backup { revision: Some(revision), time: Some(time), .. }) => {
-            format!("Backup: restores up to revision {revision}, of {time}.")
+        Some(Backup { revision: Some(revision), time: Some(time), lag_seconds }) => {
+            let reach = match lag_seconds {
+                Some(0.0) => "has all changes".into(),
+                Some(lag) => format!("lacks the last {:.0} s", lag.ceil()),
+                None => "may lack changes".into(),
+            };
+            format!("Backup: {reach}; checked up to revision {revision}, of {time}.")
         }
         Some(_) => "Backup: nothing can be restored yet.".into(),
         None if overview.members.iter().all(|member| member.release.is_none()) => "Backup: unknown.".into(),

@@ -85,12 +85,12 @@ pub fn write(folder: &mut Folder, plan: &Plan) -> Result<()> {
         }
         script += &grants(name, access);
     }
-    folder.set(SCRIPT, script + "\netcdctl auth status\n")
+    folder.set(SCRIPT, script + "\netcdctl auth status\nexit $status\n")
 }
 
 const SCRIPT_START: &str = r#"#!/bin/sh
-# Creates the users and roles of the clients. You can run it again. It revokes nothing, and does not enable authentication.
-# `etcdutl init` rewrites this file.
+# Creates the users and roles of the clients. You can run it again. It revokes nothing, changes no password, and does not
+# enable authentication. `etcdutl init` rewrites this file.
 set -eu
 cd "$(dirname "$0")"
 . ./env
@@ -99,11 +99,17 @@ exists() { etcdctl "$1" get "$2" > /dev/null 2>&1; }
 add_role() { exists role "$1" || etcdctl role add "$1"; }
 add_user() { exists user "$1" || etcdctl user add "$1" --no-password; }
 add_user_with_password() { # NAME FILE
-  exists user "$1" || etcdctl user add "$1" --interactive=false < "$2"
-  # A change of the password ends the user's sessions, so it is set only if the login fails.
-  ETCDCTL_USER=$1 ETCDCTL_PASSWORD=$(cat "$2") etcdctl user get "$1" > /dev/null 2>&1 ||
-    etcdctl user passwd "$1" --interactive=false < "$2"
+  if ! exists user "$1"; then
+    etcdctl user add "$1" --interactive=false < "$2"
+  elif ! etcdctl auth status | grep -q 'Status: true'; then
+    echo "The user $1 exists. Authentication is off, so its password was not compared with that in $(realpath "$2")." >&2
+  elif ! ETCDCTL_USER=$1 ETCDCTL_PASSWORD=$(cat "$2") etcdctl user get "$1" > /dev/null 2>&1; then
+    echo "The user $1 cannot log in with $(realpath "$2"). Put its password there, and run 'etcdutl init' again." >&2
+    echo "If it has none, or may lose its sessions, run 'etcdctl user delete $1' and this script." >&2
+    status=1
+  fi
 }
+status=0
 
 add_user root
 etcdctl user grant-role root root

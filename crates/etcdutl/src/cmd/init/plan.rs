@@ -167,7 +167,7 @@ impl Plan {
             self.removed.push(self.members.remove(position));
         } else if !self.removed.iter().any(|member| member.name == name) {
             return Err(format!(
-                "there is no member {name:?}; correct --remove, or use --forget for a client"
+                "this directory has no member {name:?}; correct its path or --remove, or use --forget for a client"
             )
             .into());
         }
@@ -181,8 +181,9 @@ impl Plan {
                 self.removed.iter().find(|old| old.name == new.name || old.address == new.address)
             {
                 return Err(format!(
-                    "the removed member {name}={address} still has a folder; stop that member and delete its folder, or choose \
-                     another name and address"
+                    "the removed member {name}={address} still has a folder; choose another name and address. Or first run \
+                     --remove={name} alone, install the files, and wait until {name} has left 'etcdctl status'. Only then stop \
+                     it, and delete its folder"
                 )
                 .into());
             }

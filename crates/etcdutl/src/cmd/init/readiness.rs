@@ -59,8 +59,9 @@ pub fn check(folder: &Folder, plan: &Plan, step: Step, is_forced: bool) -> Resul
     let answers = running::ask(folder, &plan.members)?;
     let Findings { problems, warnings } = judge(plan, step, [&clients?, &peers?], &answers);
 
-    let indented =
-        |lines: &BTreeSet<String>| String::from_iter(lines.iter().map(|line| format!("  {line}\n")));
+    let indented = |lines: &BTreeSet<String>| {
+        String::from_iter(lines.iter().map(|line| format!("  {}\n", cli::printable(line))))
+    };
     let details = indented(&problems) + &indented(&warnings);
     if !problems.is_empty() && !is_forced {
         return Err(format!(
@@ -126,7 +127,11 @@ fn judge(plan: &Plan, step: Step, [clients, peers]: [&Change; 2], answers: &[Ans
                     .insert(format!("{name} does not trust the new CA yet; install its {file}.pem"));
             }
             // The streams of a peer keep their certificate, but reconnect with the one that it presents now.
-            if step == Step::Retire && change.is_old(port.own_certificate.as_ref()) {
+            if port.own_certificate.is_none() {
+                findings
+                    .problems
+                    .insert(format!("{name} cannot use its {role}.pem and {role}.key; install both again"));
+            } else if step == Step::Retire && change.is_old(port.own_certificate.as_ref()) {
                 findings.problems.insert(format!(
                     "{name} still uses a certificate of the old CA; install its {role}.pem and {role}.key"
                 ));
@@ -248,6 +253,12 @@ mod tests {
             ["kube-apiserver at 10.0.0.9 does not trust the new CA yet", "m1 does not trust the new CA yet"]
         );
         assert_eq!(warnings, ["app at 10.0.0.9 has not restarted since the previous step"]);
+    }
+
+    #[test]
+    fn retire_stops_for_a_member_whose_key_does_not_fit() {
+        let [problems, _] = findings(Step::Retire, &[answer(|report| report.peers.own_certificate = None)]);
+        assert_eq!(problems, ["m1 cannot use its peer.pem and peer.key"]);
     }
 
     #[test]

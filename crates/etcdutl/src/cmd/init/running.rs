@@ -104,12 +104,17 @@ pub fn compare_members(folder: &Folder, plan: &Plan) -> Result<()> {
             ));
         }
     }
+    for (known, answer) in plan.members.iter().zip(ask(folder, &plan.members)?) {
+        if matches!(answer, Answer::NoReport) {
+            differences.push(format!("{} runs Go etcd or an earlier Balsa; upgrade it first", known.name));
+        }
+    }
     if differences.is_empty() {
         return Ok(());
     }
     Err(format!(
-        "the cluster has other members than this directory, so nothing is converted:\n  {}",
-        differences.join("\n  ")
+        "the cluster does not fit this directory, so nothing is converted:\n  {}",
+        Vec::from_iter(differences.iter().map(|line| cli::printable(line))).join("\n  ")
     )
     .into())
 }

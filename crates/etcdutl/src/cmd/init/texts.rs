@@ -188,6 +188,9 @@ pub fn env(plan: &Plan, dir: &Path, user: &str) -> String {
             "export ETCDUTL_BACKUP_URL={}\nexport ETCDUTL_BACKUP_KEY_FILE={backup_key}\n",
             shell_word(url)
         );
+    } else {
+        // The shell may have loaded the file of another cluster before.
+        text += "unset ETCDUTL_BACKUP_URL ETCDUTL_BACKUP_KEY_FILE\n";
     }
     text
 }
@@ -239,7 +242,7 @@ pub fn adoption_report(dir: &Path, plan: &Plan) -> String {
     if !plan.access.is_empty() {
         let script = shell_word(dir.join(clients::SCRIPT));
         text += &format!(
-            "The clients have new passwords. Put the old ones into their files 'password' and run init again, or run {script}.\n"
+            "The clients have new passwords. Put the old ones into their files 'password' and run init again. {script} checks them.\n"
         );
     }
     text

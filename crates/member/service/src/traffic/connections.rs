@@ -21,12 +21,14 @@ pub fn report(engine: &Engine, asking: Remote) -> Report {
         let mut clients = tracker.get().map(|tracker| tracker.clients()).unwrap_or_default();
         clients.retain(|(client, _)| client.remote != asking);
         let files = engine.config().tls_files(side);
+        let own = tls::own_certificate(files);
         Port {
             omitted: clients.len().saturating_sub(CONNECTIONS_MAX),
             open: sample(clients, CONNECTIONS_MAX).into_iter().map(describe).collect(),
             failed: handshakes.recent(Instant::now()),
             trusted_key_ids: tls::key_ids(&files.trusted_ca_file),
-            own_certificate: tls::first_certificate(&files.cert_file).as_ref().map(certificate),
+            own_certificate: own.as_ref().map(certificate),
+            has_unusable_certificate: own.is_none() && !files.cert_file.is_empty(),
         }
     };
     Report { clients: port(Side::Client), peers: port(Side::Peer) }

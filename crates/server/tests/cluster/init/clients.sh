@@ -18,8 +18,11 @@ fails as plain get /app/key
 
 on 10.0.0.1 "curl -fsS http://127.0.0.1:2381/health; . $work/cluster/admin/env; etcdctl --endpoints=https://127.0.0.1:2379 get /"
 
-# Patroni logs in to the JSON gateway with its settings. The script repairs a password that differs.
+# Patroni logs in to the JSON gateway with its settings. The script refuses to replace a password that differs.
 echo other | etcdctl user passwd patroni --interactive=false
+fails cluster/admin/users.sh
+etcdctl --user=patroni:other get /service/key
+etcdctl user delete patroni
 cluster/admin/users.sh
 install_client patroni 10.0.0.9 /etc/patroni/etcd
 setting() { sed -n "s/^  $1: //p" cluster/clients/patroni/patroni.yml; }

@@ -5,22 +5,24 @@ use super::{Finding, Warning, finding, list_matching_members, responding};
 use crate::collect::{MemberReport, MemberResponses, Report};
 
 /// A program that is locked out tries again at least every two minutes.
-const RECENT_S: u64 = 150;
+const CLIENT_RETRY_S: u64 = 150;
+/// Members try again at least every few seconds.
+const PEER_RETRY_S: u64 = 10;
 /// Fewer failures are probably a mistyped command.
 const COUNT_MIN: u64 = 5;
 const PEER_ADVICE: &str = "`etcdctl clients` and the logs have the error. Each member needs a current peer certificate for \
     its address, for both server and client use, from a CA in the others' --peer-trusted-ca-file. New files need no restart.";
 
-fn lasting(failed: Vec<FailedHandshakes>, reason: Reason) -> Option<String> {
+fn lasting(failed: Vec<FailedHandshakes>, reason: Reason, retry_s: u64) -> Option<String> {
     let failed = failed.into_iter().find(|failed| failed.reason == reason)?;
-    let is_lasting = failed.count >= COUNT_MIN && failed.last_s_ago <= RECENT_S;
+    let is_lasting = failed.count >= COUNT_MIN && failed.last_s_ago <= retry_s;
     is_lasting.then(|| format!("{} times, last {} s ago", failed.count, failed.last_s_ago))
 }
 
 pub(super) fn clients(report: &Report) -> Vec<Finding> {
     let describe = |reason: Reason| {
         let list = list_matching_members(report, |responses| {
-            lasting(responses.health().failed_handshakes.clients, reason)
+            lasting(responses.health().failed_handshakes.clients, reason, CLIENT_RETRY_S)
         })?;
         let remedy = match reason {
             Reason::Refused => {
@@ -80,7 +82,7 @@ fn incoming(report: &Report, reason: Reason) -> Option<String> {
         let health = responses.health();
         let is_affected =
             health.peers.iter().any(|peer| !peer.connected) || report.members.iter().any(is_missing);
-        lasting(health.failed_handshakes.peers, reason).filter(|_| is_affected)
+        lasting(health.failed_handshakes.peers, reason, PEER_RETRY_S).filter(|_| is_affected)
     })?;
     Some(format!("{}, at {list}", reason.describe("the member", "a peer")))
 }

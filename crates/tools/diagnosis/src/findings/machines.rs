@@ -10,6 +10,13 @@ const FILES_SHARE_MAX: f64 = 0.8;
 pub(super) fn certificates(report: &Report) -> Vec<Finding> {
     let mut found = Vec::new();
     for (member, responses) in responding(report) {
+        for side in &responses.unusable_certificates {
+            let problem = format!(
+                "The {side} certificate of {} does not fit its key, or cannot be read. Its next start would fail.",
+                member.name
+            );
+            found.push(finding(Warning, problem, "Install both files again. No restart is needed."));
+        }
         for (file, left_s) in &responses.certificates {
             let days = left_s / 86400.0;
             let (severity, when) = match days {

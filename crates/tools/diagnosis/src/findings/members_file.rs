@@ -30,5 +30,8 @@ fn is_superseded(report: &Report, leader: &MemberReport, other: &MemberReport, r
     }
     let is_absent = state.starts_with("does not answer") || state.starts_with("is not connected");
     let is_back = other.responses.as_ref().is_ok_and(|responses| responses.status.leader != 0);
-    is_absent && is_back && has_seen_restart(report, leader, other)
+    // The finding about a member that is down has the same advice.
+    let is_down = other.responses.is_err() && !other.member.client_ur_ls.is_empty();
+    is_absent
+        && (is_back && has_seen_restart(report, leader, other) || is_down && !report.is_connected(other))
 }

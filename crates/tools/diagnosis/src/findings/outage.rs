@@ -82,7 +82,9 @@ pub(super) fn no_response(report: &Report) -> Finding {
              majority is lost for good, see `etcdutl recover --help`."
                 .into()
     };
-    finding(Critical, "No member responds.", advice)
+    let problem =
+        if report.survey.waits.is_empty() { "No member responds." } else { "No member serves clients." };
+    finding(Critical, problem, advice)
 }
 
 /// Returns the cause and the remedy for a cluster in which no member has a leader.

@@ -31,6 +31,7 @@ fn member(id: u64) -> MemberReport {
         members: (1..=3).map(|id| Member { id, ..Member::default() }).collect(),
         status,
         connections: None,
+        unusable_certificates: Vec::new(),
         hash: Some(Ok(HashKvResponse { hash: 7, ..HashKvResponse::default() })),
         reads: Some(Latency { took: vec![Duration::from_millis(1)], error: None }),
         writes: None,
@@ -121,6 +122,27 @@ fn only_failed_handshakes_that_last_are_found() {
         "Warning: TLS handshakes of clients fail, and the client presents no certificate: m3 (9 times, last 3 s ago).\n"
     );
     assert_eq!([found(1, 3), found(9, 400)], ["", ""]);
+}
+
+#[test]
+fn mended_fault_of_peer_handshakes_is_not_blamed_for_a_later_outage() {
+    let found = |last_s_ago: u64| {
+        let failed = serde_json::json!([{"reason": "refused", "count": 29, "last_s_ago": last_s_ago}]);
+        let peers = serde_json::json!([{"member_id": "2", "connected": false}]);
+        findings_after_response(|responses| {
+            responses.details = serde_json::json!({"peers": peers, "failed_handshakes": {"peers": failed}})
+        })
+    };
+    assert!(found(1).contains("TLS handshakes between members fail"), "{}", found(1));
+    assert!(!found(54).contains("TLS"), "{}", found(54));
+}
+
+#[test]
+fn certificate_that_would_fail_the_next_start_is_found() {
+    assert_eq!(
+        findings_after_response(|responses| responses.unusable_certificates = vec!["peer"]),
+        "Warning: The peer certificate of m3 does not fit its key, or cannot be read. Its next start would fail.\n"
+    );
 }
 
 #[test]
