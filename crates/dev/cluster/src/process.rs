@@ -157,6 +157,34 @@ fn kill(target: &str, signal: &str) {
     let _ = Command::new("sh").args(["-c", "kill -s \"$0\" -- \"$1\"", signal, target]).status();
 }
 
+/// Makes a child of this process look like a lost machine: it is frozen, and its sockets drop all packets, also the first
+/// of a new connection. Unlike a firewall, this needs no root. The process can then only be killed.
+#[cfg(target_os = "linux")]
+pub fn vanish(pid: u32) -> std::io::Result<()> {
+    use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, Signal, kill_process, pidfd_getfd, pidfd_open};
+    /// The BPF instruction `ret #0`.
+    const DROP: socket2::SockFilter = socket2::SockFilter::new(0x06, 0, 0, 0);
+
+    let process = i32::try_from(pid).ok().and_then(Pid::from_raw).ok_or(std::io::ErrorKind::InvalidInput)?;
+    kill_process(process, Signal::STOP)?;
+    let handle = pidfd_open(process, PidfdFlags::empty())?;
+    for entry in std::fs::read_dir(format!("/proc/{pid}/fd"))?.flatten() {
+        let is_socket =
+            entry.path().read_link().is_ok_and(|target| target.to_string_lossy().starts_with("socket:"));
+        if let Some(number) = entry.file_name().to_string_lossy().parse().ok().filter(|_| is_socket) {
+            let socket = pidfd_getfd(&handle, number, PidfdGetfdFlags::empty())?;
+            socket2::SockRef::from(&socket).attach_filter(&[DROP])?;
+        }
+    }
+    Ok(())
+}
+
+/// Other systems cannot filter the sockets of another process.
+#[cfg(not(target_os = "linux"))]
+pub fn vanish(_: u32) -> std::io::Result<()> {
+    Err(std::io::ErrorKind::Unsupported.into())
+}
+
 #[cfg(test)]
 mod tests {
     use std::os::unix::process::ExitStatusExt;
@@ -202,26 +230,4 @@ mod tests {
         assert!(text.contains("\nTZ=UTC\n") || text.starts_with("TZ=UTC\n"), "{text}");
         assert!(!text.lines().any(|line| line.starts_with("ETCD")), "{text}");
     }
-}
-
-/// Makes a child of this process look like a lost machine: it is frozen, and its sockets drop all packets, also the first
-/// of a new connection. Unlike a firewall, this needs no root. The process can then only be killed.
-#[cfg(target_os = "linux")]
-pub fn vanish(pid: u32) -> std::io::Result<()> {
-    use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, Signal, kill_process, pidfd_getfd, pidfd_open};
-    /// The BPF instruction `ret #0`.
-    const DROP: socket2::SockFilter = socket2::SockFilter::new(0x06, 0, 0, 0);
-
-    let process = i32::try_from(pid).ok().and_then(Pid::from_raw).ok_or(std::io::ErrorKind::InvalidInput)?;
-    kill_process(process, Signal::STOP)?;
-    let handle = pidfd_open(process, PidfdFlags::empty())?;
-    for entry in std::fs::read_dir(format!("/proc/{pid}/fd"))?.flatten() {
-        let is_socket =
-            entry.path().read_link().is_ok_and(|target| target.to_string_lossy().starts_with("socket:"));
-        if let Some(number) = entry.file_name().to_string_lossy().parse().ok().filter(|_| is_socket) {
-            let socket = pidfd_getfd(&handle, number, PidfdGetfdFlags::empty())?;
-            socket2::SockRef::from(&socket).attach_filter(&[DROP])?;
-        }
-    }
-    Ok(())
 }

@@ -15,7 +15,7 @@ use logging as log;
 use node::{Evidence, Input, TURNS_PER_TICK};
 use settings::Config;
 use tokio::io::AsyncReadExt;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::client::{Dialer, Error};
 use super::{Peer, Peers};
@@ -158,10 +158,15 @@ async fn addresses(dialer: &Dialer, peer: &Peer) -> Option<Vec<SocketAddr>> {
     Some(all).filter(|all| !all.is_empty())
 }
 
-/// Returns whether any handshake is completed or refused within `wait`. An error of this machine counts as an answer.
+/// Returns whether any handshake is completed or refused within `wait`. An error or a pause of this machine counts as an
+/// answer.
 async fn answers(dialer: &Dialer, addresses: &[SocketAddr], wait: Duration) -> bool {
+    let start = Instant::now();
     let attempt = |address: SocketAddr, number: u32| async move {
-        sleep(wait / 8 * number).await;
+        sleep_until(start + wait / 8 * number).await;
+        if start.elapsed() > wait * 5 / 8 {
+            return;
+        }
         let result = dialer.knock(address).await.map_err(|error| error.kind());
         if matches!(result, Err(ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable)) {
             std::future::pending().await

@@ -49,12 +49,12 @@ fn status(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     let path = file::path(arg);
     file::exists(&path)?;
     let format = Format::from_flags(flags)?;
-    let (status, hash) = std::thread::scope(|scope| {
-        let hashing = scope.spawn(|| check_hash(&path));
-        (Status::of(&path, flags), hashing.join())
-    });
-    let status = status?;
-    hash.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+    let file = path.clone();
+    let hashing = std::thread::spawn(move || check_hash(&file));
+    let status = Status::of(&path, flags)?;
+    let progress = progress::spinner("checking the hash");
+    hashing.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+    drop(progress);
     print(
         format,
         &status,
