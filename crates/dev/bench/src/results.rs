@@ -32,7 +32,7 @@ pub const SCENARIOS: &[(&str, u64, &[&str])] = &[
     ("cluster-put-leader", 60, &[CPU_MICROS, RATE, "p99, µs"]),
     ("failover-3", 22, &["from the kill to the next write, p50, ms", "from the kill to the next write, longest, ms",
         "kills"]),
-    ("lost-leader", 22, &["from the loss to the next write, p50, ms", "losses"]),
+    ("lost-leader", 100, &[]),
     ("frozen-leader", 100, &[]),
     ("page", 10, &["p50, µs"]),
     ("read-all", 100, &[]),

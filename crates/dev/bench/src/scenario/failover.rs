@@ -24,7 +24,7 @@ const PREFIX: &str = "failover/";
 const KILLS: u64 = 50;
 /// Fewer, because each takes an election timeout.
 const FREEZES: u64 = 11;
-const LOSSES: u64 = 50;
+const LOSSES: u64 = 100;
 const PROBE_INTERVAL: Duration = Duration::from_millis(5);
 /// Time under load before a kill. The restarted member connects to all peers meanwhile, and the random part spreads the
 /// kills over the heartbeat interval.
