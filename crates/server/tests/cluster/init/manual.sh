@@ -36,7 +36,7 @@ stop_writing() {
 
 install_api_server_files() { install_client kube-apiserver 10.0.0.9 /etc/kubernetes/pki/etcd-client; }
 start_api_server() {
-  on 10.0.0.9 "$(block install kube-apiserver | sed 's/ \.\.\.$//') --cert-dir=certs --advertise-address=10.0.0.9 \
+  on 10.0.0.9 "$(block kube-apiserver kube-apiserver | sed 's/ \.\.\.$//') --cert-dir=certs --advertise-address=10.0.0.9 \
     --token-auth-file=$work/tokens --service-cluster-ip-range=10.96.0.0/24 --service-account-issuer=https://test.invalid \
     --service-account-key-file=$work/accounts.key --service-account-signing-key-file=$work/accounts.key \
     &> ../api.log & echo \$! > $work/api.pid"
