@@ -4,6 +4,8 @@ use std::path::Path;
 
 use cluster::{guide, reference};
 
+const EXERCISES: &str = include_str!("../../../docs/exercises.md");
+
 fn check(document: &str) {
     cluster::external::require_program("jq");
     let etcdctl = Path::new(env!("CARGO_BIN_EXE_etcdctl"));
@@ -14,16 +16,13 @@ fn check(document: &str) {
 #[test]
 #[ignore = "external: jq, user namespaces"]
 fn commands_of_the_operations_guide_work_as_written() {
-    check(concat!(include_str!("../../../docs/examples.md"), include_str!("../../../docs/operations.md")));
+    check(&guide::exercise(EXERCISES, "Restart members, and reclaim space"));
 }
 
 #[test]
 #[ignore = "external: jq, user namespaces"]
 fn commands_for_membership_by_hand_work_as_written() {
-    check(concat!(
-        include_str!("../../../docs/examples.md"),
-        include_str!("../../../docs/members-by-hand.md")
-    ));
+    check(&guide::exercise(EXERCISES, "Replace a member by hand"));
 }
 
 #[test]
@@ -35,7 +34,7 @@ fn commands_of_an_operator_work_during_outages() {
 #[test]
 #[ignore = "external: jq, user namespaces"]
 fn commands_of_the_migration_guide_work_as_written() {
-    check(concat!(include_str!("../../../docs/examples.md"), include_str!("../../../docs/switching.md")));
+    check(&guide::exercise(EXERCISES, "Copy keys to another cluster"));
 }
 
 #[test]

@@ -10,6 +10,18 @@ pub fn blocks(document: &str) -> impl Iterator<Item = &str> {
     steps(document).map(|(commands, _)| commands)
 }
 
+/// Returns the introduction of a Markdown document, followed by its second-level section `title`.
+///
+/// # Panics
+/// The document has no such section.
+#[must_use]
+pub fn exercise(document: &str, title: &str) -> String {
+    let mut sections = document.split("\n## ");
+    let introduction = sections.next().unwrap_or_default();
+    let section = sections.find(|section| section.lines().next() == Some(title));
+    format!("{introduction}\n## {}", section.unwrap_or_else(|| panic!("no section {title:?}")))
+}
+
 /// Returns the blocks of shell commands, each with the `text` block that directly follows it, if there is one.
 fn steps(document: &str) -> impl Iterator<Item = (&str, Option<&str>)> {
     document.split("```sh\n").skip(1).filter_map(|rest| {

@@ -4,6 +4,8 @@ use cluster::guide;
 
 use super::fixture::{balsa, etcdctl, etcdutl};
 
+const EXERCISES: &str = include_str!("../../../../docs/exercises.md");
+
 pub fn check(document: &str) {
     let dir = tempfile::tempdir().unwrap();
     let tools = [("etcd", &*balsa()), ("etcdctl", &*etcdctl()), ("etcdutl", etcdutl())];
@@ -13,15 +15,13 @@ pub fn check(document: &str) {
 #[test]
 #[ignore = "external: user namespaces"]
 fn commands_of_the_backup_guide_work_as_written() {
-    check(concat!(include_str!("../../../../docs/examples.md"), include_str!("../../../../docs/backup.md")));
+    // The script of backup.md needs the cluster that the exercise leaves running.
+    check(&(guide::exercise(EXERCISES, "Undo and restore") + include_str!("../../../../docs/backup.md")));
 }
 
 #[test]
 #[ignore = "external: openssl, user namespaces"]
 fn commands_of_the_recovery_guide_work_as_written() {
     cluster::external::require_program("openssl");
-    check(concat!(
-        include_str!("../../../../docs/examples.md"),
-        include_str!("../../../../docs/recovery.md")
-    ));
+    check(&guide::exercise(EXERCISES, "Recover"));
 }

@@ -1,4 +1,4 @@
-//! Salvages seeded damage to the directories of real members. docs/recovery.md runs the commands.
+//! Salvages seeded damage to the directories of real members. docs/exercises.md runs the commands.
 #![allow(clippy::print_stdout, reason = "the shares are shown with --nocapture")]
 
 use std::collections::BTreeMap;
