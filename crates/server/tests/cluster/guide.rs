@@ -6,7 +6,7 @@ use crate::harness::{balsa, etcdctl, run};
 use cluster::guide;
 
 const GUIDE: &str = include_str!("../../../../docs/security.md");
-const INSTALL: &str = include_str!("../../../../docs/install.md");
+const MACHINES: &str = include_str!("../../../../docs/machines.md");
 
 /// Defines `check_peer_port HOST`, which fails unless the port accepts the peer `m1`, and refuses the certificates of
 /// the client port.
@@ -45,8 +45,8 @@ fn run_script(script: &str) -> String {
 #[test]
 #[ignore = "external: curl, openssl, user namespaces"]
 fn cluster_of_the_installation_guide_refuses_clients_on_the_peer_port() {
-    let init = commands_in(INSTALL, "etcdutl init").replace("/mnt/backup", "$PWD/backup");
-    let connect = commands_in(INSTALL, ". cluster/admin/env");
+    let init = commands_in(MACHINES, "etcdutl init").replace("/mnt/backup", "$PWD/backup");
+    let connect = commands_in(MACHINES, ". cluster/admin/env");
     run_script(&format!(
         r#"{CHECK_PEER_PORT}
 start() {{

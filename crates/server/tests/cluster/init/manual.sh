@@ -58,14 +58,14 @@ echo 'test,admin,admin,system:masters' > tokens
 openssl genrsa -out accounts.key 2048
 
 echo '== installation and users'
-manual install 'etcdutl init cluster m1='
+manual machines 'etcdutl init cluster m1='
 grep -F /etc/kubernetes/pki/etcd-client printed
 follow
-soon manual install '. cluster/admin/env'
-manual install cluster/admin/users.sh
-soon manual install 'etcdutl backup verify'
+soon manual machines '. cluster/admin/env'
+manual machines cluster/admin/users.sh
+soon manual machines 'etcdutl backup verify'
 on 10.0.0.1 'curl -fsS 127.0.0.1:2381/health'
-on 10.0.0.1 "$(block install 'sudo etcdctl diagnostic') || true" | grep -E '^m1 .*(leader|follower)'
+on 10.0.0.1 "$(block machines 'sudo etcdctl diagnostic') || true" | grep -E '^m1 .*(leader|follower)'
 install_api_server_files
 start_api_server
 create '"name": "first"'
@@ -119,8 +119,8 @@ soon eval "etcdctl --endpoints=https://10.0.0.4:2379 get --consistency=s --keys-
 for n in 5 6; do on 10.0.0.$n 'systemctl stop etcd; rm -r /var/lib/etcd/*'; done
 fails create '"name": "without-a-quorum"'
 for n in 5 6; do on 10.0.0.$n 'systemctl restart etcd'; done
-soon eval "{ $(block members 'etcdctl diagnostic') || true; } | grep -oE 'recover-[0-9a-f]+' > code"
-for n in 4 5 6; do on 10.0.0.$n "$(block members 'echo CODE' | sed "s/CODE/$(head -n 1 code)/")"; done
+soon eval "{ $(block machines 'etcdctl diagnostic') || true; } | grep -oE 'recover-[0-9a-f]+' > code"
+for n in 4 5 6; do on 10.0.0.$n "$(block machines 'echo CODE' | sed "s/CODE/$(head -n 1 code)/")"; done
 soon etcdctl endpoint health
 soon has_voters m4 m5 m6
 kill_api_server
