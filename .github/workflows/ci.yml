@@ -32,12 +32,12 @@ jobs:
       # Tests create namespaces, mounts and loop devices, and need IPv6 on loopback.
       options: --privileged --init --shm-size=2g --sysctl net.ipv6.conf.all.disable_ipv6=0
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           # The checks of upgrades need the commit in .ci/released.
           fetch-depth: 0
           persist-credentials: false
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
       - name: Prepare the container
@@ -49,7 +49,7 @@ jobs:
       - run: ${{ inputs.run || 'bash .ci/run' }}
         shell: bash
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: ${{ inputs.name || 'run' }}
           path: target/torture

@@ -40,7 +40,7 @@ jobs:
             awk -v file="$file" '$2 == file' SHA256SUMS | sha256sum --check
           done
       - uses: sigstore/cosign-installer@v3
-      - uses: azure/setup-helm@v4
+      - uses: azure/setup-helm@v5
         with:
           version: v4.2.0
       - name: Push and sign the images

@@ -33,7 +33,7 @@ jobs:
       image: rust:1.95.0-bookworm
       options: --privileged --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - name: Check that the tag is the version in Cargo.toml
@@ -46,7 +46,7 @@ jobs:
           python3 -m pip install --break-system-packages ziglang==0.15.2
           rustup component add llvm-tools
           cargo install --locked cargo-deb@3.8.0 cargo-generate-rpm@0.21.1 cargo-zigbuild@0.25.1
-      - uses: azure/setup-helm@v4
+      - uses: azure/setup-helm@v5
         with:
           version: v4.2.0
       - run: cargo xtask dist ${{ matrix.arch }}
@@ -54,7 +54,7 @@ jobs:
       - name: Keep one copy of the files that both architectures have
         if: matrix.arch != 'amd64'
         run: rm target/dist/CHANGELOG.md target/dist/balsa-*.tgz
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: dist-${{ matrix.arch }}
           path: |
@@ -66,7 +66,7 @@ jobs:
     runs-on: ubuntu-24.04
     container: rust:1.95.0-bookworm
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: cargo package --workspace --locked
@@ -90,11 +90,11 @@ jobs:
       GH_REPO: ${{ github.repository }}
       GH_TOKEN: ${{ github.token }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           path: .source
           persist-credentials: false
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           pattern: dist-*
           merge-multiple: true
