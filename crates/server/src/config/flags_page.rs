@@ -5,7 +5,6 @@ use std::fmt::Write as _;
 use super::features::{FeatureGates, without_effect};
 use super::flags::{Group, Status};
 use super::flags_list::FLAGS;
-use super::flags_old::OLD_FLAGS;
 use super::help::{default, note};
 
 /// Returns the contents of `docs/flags.md`.
@@ -15,11 +14,12 @@ pub fn flags_markdown() -> String {
          <!-- Generated with `BALSA_WRITE_DOCS=1 cargo test -p balsa-server flags_md`. -->\n\n\
          The environment variable of a flag is `ETCD_` and its name in upper case with `_` for `-`. In the file of \
          `--config-file`, its key is its name, unless its entry says otherwise. A member warns at its start about each flag \
-         or feature gate that is set but has no effect.\n",
+         or feature gate that is set but has no effect. Old names from etcd 3.5 and 3.6, such as `--experimental-…`, are \
+         accepted with a warning that names any replacement.\n",
     );
-    for group in Group::ALL {
+    for group in Group::ALL.into_iter().filter(|group| *group != Group::Old) {
         let _ = write!(out, "\n## {}\n\n", group.title());
-        for flag in FLAGS.iter().chain(OLD_FLAGS).filter(|f| f.group == group) {
+        for flag in FLAGS.iter().filter(|f| f.group == group) {
             let default = default(flag);
             let default = (!default.is_empty()).then(|| format!("default `{default}`"));
             let key = match flag.key {
