@@ -104,7 +104,7 @@ const KNOWN: &[(&str, StatusCode, &str, &str)] = &[
     (
         "authentication failed",
         StatusCode::UNAUTHORIZED,
-        "The cluster rejects the password.",
+        "The cluster rejects the password. It may have changed, or the user may have been deleted.",
         "Restart the console with the current password.",
     ),
     (

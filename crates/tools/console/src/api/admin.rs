@@ -217,7 +217,38 @@ async fn warning(source: &Source, step: &Step) -> Result<Option<String>> {
         return Ok(Some(text.into()));
     }
     let roots = access.users.iter().filter(|(_, roles)| roles.iter().any(|role| role == ROOT));
-    Ok(lockout(step, &Vec::from_iter(roots.map(|(name, _)| name.as_str()))))
+    let lockout = lockout(step, &Vec::from_iter(roots.map(|(name, _)| name.as_str())));
+    Ok(lockout.or_else(|| consequence(step, &access.users)))
+}
+
+/// Says who gains or loses access by a step with a wide effect. `users` has each user with its roles.
+fn consequence(step: &Step, users: &[(String, Vec<String>)]) -> Option<String> {
+    let printable = |name: &str| Key::copy(name.as_bytes()).to_string();
+    let holders = |Name(role): &Name| {
+        let holders = users.iter().filter(|(_, roles)| roles.contains(role));
+        Vec::from_iter(holders.map(|(name, _)| printable(name))).join(", ")
+    };
+    match step {
+        Step::GrantRole { user, role } if role.0 == ROOT => Some(format!(
+            "This lets {} read and write all keys, and manage users, roles and members.",
+            printable(&user.0)
+        )),
+        Step::GrantPrefix { role, prefix, access } if prefix.0.is_empty() => {
+            let verb = match access {
+                Access::Read => "read",
+                Access::Write => "write",
+                Access::ReadWrite => "read and write",
+            };
+            let names = holders(role);
+            let names = if names.is_empty() { "none yet" } else { &names };
+            Some(format!("This lets the users of this role {verb} all keys: {names}."))
+        }
+        Step::DeleteRole { role } => {
+            let names = holders(role);
+            (!names.is_empty()).then(|| format!("These users lose the permissions of this role: {names}."))
+        }
+        _ => None,
+    }
 }
 
 /// Warns of a step after which none of the `roots` may be able to log in.

@@ -119,6 +119,10 @@ impl<'a> Watch<'a> {
             && let Ok(response) = tokio::time::timeout_at(end.into(), self.responses.next()).await
         {
             let Some(response) = response.transpose()?.filter(|response| !response.canceled) else {
+                // A member also ends a watch whose user or permission is gone.
+                for range in &self.ranges {
+                    self.cluster.check_readable(range.clone()).await?;
+                }
                 let problem = "The cluster has ended the watch, so changes are missing.";
                 return Err(Problem::new(
                     StatusCode::GONE,

@@ -1,5 +1,6 @@
 //! Leases with their time left and their keys.
 use futures_util::{StreamExt, TryStreamExt, stream};
+use http::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -32,8 +33,9 @@ pub fn id_text(id: i64) -> String {
 }
 
 pub fn parse_id(text: &str) -> Result<i64> {
+    let advice = "An ID is a hexadecimal number. To find the lease of a key, open that key under Keys.";
     golang::parse_int(text.trim(), 16)
-        .map_err(|_| Problem::bad_request("the id of a lease is a hexadecimal number"))
+        .map_err(|_| Problem::new(StatusCode::BAD_REQUEST, "This is not the ID of a lease.", advice))
 }
 
 pub async fn list(source: &Source, request: ListRequest) -> Result<Value> {

@@ -1,53 +1,61 @@
 //! Who causes load, and the use of prefix quotas.
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use diagnosis::sample::Sampler;
 use diagnosis::top::{Denied, Top};
 use http::StatusCode;
 use serde_json::{Value, json};
-use tokio::sync::Mutex;
+use tokio::sync::{MappedMutexGuard, Mutex, MutexGuard};
 
 use crate::key::Key;
 use crate::problem::{Problem, Result};
 use crate::source::Cluster;
 
-/// Time for which members of Go etcd are observed, and for which all pages share a sample.
-const INTERVAL: Duration = Duration::from_secs(1);
+/// Time for which members of Go etcd are observed.
+const WINDOW: Duration = Duration::from_secs(1);
+/// Time for which all pages share a sample.
+const SAMPLE_REUSE: Duration = Duration::from_secs(2);
 
-#[derive(Default)]
-pub struct Load(Mutex<State>);
+/// The last sample. All sessions share it, because sampling is load too.
+#[derive(Clone, Default)]
+pub struct LoadSample(Rc<Mutex<Option<(Instant, Value)>>>);
 
-#[derive(Default)]
-struct State {
-    sampler: Option<Sampler>,
-    last: Option<(Instant, Value)>,
-}
-
-impl State {
-    fn sampler(&mut self, cluster: &Cluster) -> &mut Sampler {
-        self.sampler.get_or_insert_with(|| {
-            let client = cluster.client.clone().with_timeout(Some(cluster.sample_timeout));
-            Sampler::new(client, cluster.metrics_urls.clone(), false)
-        })
-    }
+pub struct Load {
+    /// Each session has its own, so that the credentials of a user end with the session.
+    sampler: Mutex<Option<Sampler>>,
+    last: LoadSample,
 }
 
 impl Load {
+    pub fn new(last: LoadSample) -> Load {
+        Load { sampler: Mutex::default(), last }
+    }
+
     pub async fn show(&self, cluster: &Cluster) -> Result<Value> {
-        let mut state = self.0.lock().await;
-        if let Some((_, top)) = state.last.as_ref().filter(|(time, _)| time.elapsed() < INTERVAL) {
+        let mut last = self.last.0.lock().await;
+        if let Some((_, top)) = last.as_ref().filter(|(time, _)| time.elapsed() < SAMPLE_REUSE) {
             return Ok(top.clone());
         }
-        let top = state.sampler(cluster).top(INTERVAL).await.map_err(|Denied(_)| {
+        let top = self.sampler(cluster).await.top(WINDOW).await.map_err(|Denied(_)| {
             let advice = "Restart the console with a `--user` or `--cert` that has this role.";
             Problem::new(StatusCode::FORBIDDEN, "Only the role root may see the load.", advice)
         })?;
-        Ok(state.last.insert((Instant::now(), json!(printable(top)))).1.clone())
+        Ok(last.insert((Instant::now(), json!(printable(top)))).1.clone())
     }
 
     pub async fn quotas(&self, cluster: &Cluster) -> Value {
-        let quotas = self.0.lock().await.sampler(cluster).quotas().await;
+        let quotas = self.sampler(cluster).await.quotas().await;
         json!(printable(Top { quotas, ..Top::default() }).quotas)
+    }
+
+    async fn sampler(&self, cluster: &Cluster) -> MappedMutexGuard<'_, Sampler> {
+        MutexGuard::map(self.sampler.lock().await, |sampler| {
+            sampler.get_or_insert_with(|| {
+                let client = cluster.client.clone().with_timeout(Some(cluster.sample_timeout));
+                Sampler::new(client, cluster.metrics_urls.clone(), false)
+            })
+        })
     }
 }
 

@@ -27,6 +27,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
 use self::load::Load;
+pub use self::load::LoadSample;
 use self::plans::Plans;
 pub use self::stream::Messages;
 use self::stream::{Below, Streams};
@@ -55,12 +56,12 @@ pub enum Reply {
 
 impl Api {
     /// Must be called within a `LocalSet`. `sibling` is of another session of the same user.
-    pub fn start(source: Source, past: Rc<Past>, sibling: Option<&Api>) -> Api {
+    pub fn start(source: Source, past: Rc<Past>, load: LoadSample, sibling: Option<&Api>) -> Api {
         let mut api = Api {
             source: Rc::new(source),
             monitor: Rc::default(),
             streams: Streams::new(),
-            load: Load::default(),
+            load: Load::new(load),
             past,
             plans: Plans::new(sibling.map(|other| &other.plans)),
             tasks: JoinSet::new(),

@@ -40,6 +40,7 @@ fn cluster(state: &State) -> Value {
         "age": state.sample.time.elapsed().unwrap_or_default().as_secs(),
         "members": Value::from_iter(state.sample.members.iter().map(|sample| member(state, sample))),
         "findings": Value::from_iter(findings::find(&state.report).iter().map(finding)),
+        "areFindingsStale": state.is_report_stale,
         "backup": backup(&state.sample),
         "points": state.points,
     })

@@ -94,6 +94,6 @@ pub async fn apply(source: &Source, Work { mut plan, report, vacated }: Work, ou
         let keys = count_keys(usize::try_from(left).unwrap_or(usize::MAX));
         lines.push(format!("The old folder still has {keys}, skipped or added since the preview. Rename it again for the rest."));
     }
-    output.send(json!({"done": done, "lines": lines})).await;
+    output.send(json!({"done": done, "written": outcome.written, "lines": lines})).await;
     Ok(result?)
 }

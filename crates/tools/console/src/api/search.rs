@@ -1,4 +1,4 @@
-//! Finds the keys that contain a text, or whose values do. The case of ASCII letters is ignored.
+//! Finds the keys that contain a text, or whose values do. The case of letters is ignored.
 use std::time::{Duration, Instant};
 
 use bulk::State;
@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::stream::Output;
+use super::value::{json_form, yaml_form};
 use crate::key::Key;
 use crate::past::Moment;
 use crate::problem::Result;
@@ -46,7 +47,7 @@ pub async fn find(
     (state, Request { text, in_values, .. }): (State, Request),
     output: &Output,
 ) -> Result<()> {
-    let finder = Finder::new(&text.0.to_ascii_lowercase()).into_owned();
+    let finder = Finder::new(&lowercase(&text.0)).into_owned();
     // A backup has no permissions, so the cluster decides even for a user whose name is unknown.
     if let Source::Cluster(cluster @ Cluster { user: None, .. }) = source {
         cluster.check_readable(client::range::prefix(b"")).await?;
@@ -79,7 +80,18 @@ pub async fn find(
 }
 
 fn contains(bytes: &[u8], finder: &Finder<'_>) -> bool {
-    finder.find(&bytes.to_ascii_lowercase()).is_some()
+    finder.find(&lowercase(bytes)).is_some()
+}
+
+/// Bytes that are not UTF-8 stay as they are.
+fn lowercase(bytes: &[u8]) -> Vec<u8> {
+    let mut lower = Vec::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        // The lower case of a sigma depends on its place in the word, which a part of the word does not show.
+        lower.extend(chunk.valid().to_lowercase().replace('ς', "σ").as_bytes());
+        lower.extend(chunk.invalid());
+    }
+    lower
 }
 
 fn value_contains(kv: &KeyValue, finder: &Finder<'_>) -> bool {
@@ -96,6 +108,9 @@ fn value_contains(kv: &KeyValue, finder: &Finder<'_>) -> bool {
         Decoded::Plain(_) => is_in_bytes,
         // A damaged or encrypted value may be a Secret.
         decoded if decoded.content().is_none() => false,
-        decoded => is_in_bytes || contains(decoded.to_string().as_bytes(), finder),
+        decoded => {
+            let is_in = |form: Option<String>| form.is_some_and(|form| contains(form.as_bytes(), finder));
+            is_in_bytes || is_in(yaml_form(&kv.value, &decoded)) || is_in(json_form(&kv.value, &decoded))
+        }
     }
 }

@@ -3,7 +3,6 @@ use std::collections::BTreeMap;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bulk::{Action, Dump, DumpError, DumpOptions, Outcome, Plan, Skip, Step, Transfer, count_keys};
-use bytes::Bytes;
 use http::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -67,18 +66,30 @@ pub async fn copy_or_rename(source: &Source, past: &Past, plans: &Plans, request
     if plan.writes().any(|step| is_object(&step.key) || is_rename && is_object(&source_of(step))) {
         plan.warnings.push("an object of Kubernetes has its name in its value too, so prefer kubectl".into());
     }
-    preview(cluster, plans, plan, (is_rename && is_folder).then_some(transfer.from)).await
+    preview(cluster, plans, plan, Some(&transfer)).await
 }
 
-async fn preview(cluster: &Cluster, plans: &Plans, mut plan: Plan, vacated: Option<Bytes>) -> Result<Value> {
+/// `transfer` is `None` for an upload.
+async fn preview(
+    cluster: &Cluster,
+    plans: &Plans,
+    mut plan: Plan,
+    transfer: Option<&Transfer>,
+) -> Result<Value> {
     if let Some(user) = &cluster.user {
         plan.check_permissions(&cluster.client, user).await?;
     }
     plan.preview_room(&cluster.client).await?;
 
     let mut lines = lists(plan.steps.iter());
-    lines.extend(plan.warnings.iter().map(|warning| format!("Warning: {warning}")));
     let writes = plan.writes().count();
+    let rename = transfer.filter(|transfer| transfer.is_rename);
+    if let Some(rename) = rename.filter(|_| writes > 0) {
+        lines.push(format!("Delete {} with the old name:", count_keys(writes)));
+        lines.push(format!("  {}", Key(rename.from.clone())));
+    }
+    lines.extend(plan.warnings.iter().map(|warning| format!("Warning: {warning}")));
+    let vacated = rename.filter(|rename| rename.is_folder).map(|rename| rename.from.clone());
     let created = plan.writes().filter(|step| step.action == Action::Create).count();
     lines.push(format!(
         "{created} to create, {} to overwrite, {} skipped, {} unchanged.",

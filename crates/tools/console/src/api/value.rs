@@ -84,11 +84,55 @@ pub fn is_secret(kv: &KeyValue, decoded: &Decoded<'_>) -> bool {
 }
 
 fn forms(value: &[u8], decoded: &Decoded<'_>) -> Value {
-    let json = decoded.content().and_then(|content| match std::str::from_utf8(value) {
-        Ok(text) if text.trim_start().starts_with(['{', '[']) => bounded(Indented(text)),
-        _ => bounded(format_args!("{content:#}")),
-    });
-    json!({"base64": BASE64_STANDARD.encode(value), "json": json, "yaml": decoded.content().and_then(|_| bounded(decoded))})
+    json!({"base64": BASE64_STANDARD.encode(value), "json": json_form(value, decoded), "yaml": yaml_form(value, decoded)})
+}
+
+pub fn json_form(value: &[u8], decoded: &Decoded<'_>) -> Option<String> {
+    let content = decoded.content()?;
+    match json_text(value) {
+        Some(text) => bounded(Indented(text)),
+        None => bounded(format_args!("{content:#}")),
+    }
+}
+
+pub fn yaml_form(value: &[u8], decoded: &Decoded<'_>) -> Option<String> {
+    decoded.content()?;
+    // The parser rounds long numbers, so they pass through it as strings with a marker that no value has.
+    let marker = format!("number{:032x}", rand::random::<u128>());
+    let Some(marked) = json_text(value).and_then(|text| mark_long_numbers(text, &marker)) else {
+        return bounded(decoded);
+    };
+    let decoded = kubernetes::decode(marked.as_bytes());
+    decoded.content()?;
+    Some(bounded(decoded)?.replace(&marker, ""))
+}
+
+fn json_text(value: &[u8]) -> Option<&str> {
+    str::from_utf8(value).ok().filter(|text| text.trim_start().starts_with(['{', '[']))
+}
+
+/// Turns each number of valid JSON that may be rounded into a string that begins with `marker`. Returns `None` if there
+/// is no such number.
+fn mark_long_numbers(json: &str, marker: &str) -> Option<String> {
+    let (mut rest, mut marked) = (json, String::new());
+    while let Some(start) = rest.find(|c: char| c == '"' || c == '-' || c.is_ascii_digit()) {
+        marked.push_str(&rest[..start]);
+        rest = &rest[start..];
+        let is_string = rest.starts_with('"');
+        let len = match is_string {
+            true => golang::quoted_len(rest.as_bytes())?,
+            false => rest.find(|c: char| !c.is_ascii_digit() && !"+-.eE".contains(c))?,
+        };
+        let (token, after) = rest.split_at_checked(len)?;
+        let is_exact = is_string || len <= f64::DIGITS as usize || token.parse::<i64>().is_ok();
+        match is_exact {
+            true => marked.push_str(token),
+            false => marked.extend(["\"", marker, token, "\""]),
+        }
+        rest = after;
+    }
+    marked.push_str(rest);
+    (marked.len() > json.len()).then_some(marked)
 }
 
 fn bounded(form: impl Display) -> Option<String> {
@@ -145,6 +189,16 @@ mod tests {
             "}",
         ];
         assert_eq!(forms["json"], lines.join("\n"));
+    }
+
+    #[test]
+    fn yaml_keeps_long_numbers() {
+        let forms = forms_of(
+            r#"{"a":12345678901234567890123,"b":-0.12345678901234567890e+5,"c":"x 1234567890123456789012"}"#,
+        );
+        let expected =
+            "a: 12345678901234567890123\nb: -0.12345678901234567890e+5\nc: x 1234567890123456789012\n";
+        assert_eq!(forms["yaml"], expected);
     }
 
     #[test]

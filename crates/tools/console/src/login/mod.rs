@@ -17,6 +17,7 @@ pub use self::answer::Answer;
 pub use self::attempts::network;
 use self::attempts::{Attempts, Claim, Turns};
 pub use self::visitor::Visitor;
+use crate::api::LoadSample;
 use crate::past::Past;
 use crate::problem::{AUTH_IS_OFF, Problem, Result};
 use crate::source::Cluster;
@@ -36,6 +37,7 @@ pub struct Sessions {
     /// Its client only lends its settings to those of the visitors.
     cluster: Cluster,
     past: Rc<Past>,
+    load: LoadSample,
     idle_timeout: Duration,
     attempts: RefCell<Attempts>,
     turns: RefCell<Turns>,
@@ -48,6 +50,7 @@ impl Sessions {
         Sessions {
             cluster,
             past,
+            load: LoadSample::default(),
             idle_timeout,
             attempts: RefCell::default(),
             turns: RefCell::default(),
@@ -62,7 +65,13 @@ impl Sessions {
         let sibling = self.make_room(&name)?;
         let flags = vec![format!("--user={}", bulk::shell_word(name.as_bytes()))];
         let cluster = Cluster { client, user: Some(name), is_visitor: true, flags, ..self.cluster.clone() };
-        let visitor = Visitor::new(cluster, Rc::clone(&self.past), self.idle_timeout, sibling.as_deref());
+        let visitor = Visitor::new(
+            cluster,
+            Rc::clone(&self.past),
+            self.load.clone(),
+            self.idle_timeout,
+            sibling.as_deref(),
+        );
         let secret = format!("{:032x}", rand::random::<u128>());
         self.visitors.borrow_mut().insert(secret.clone(), Rc::new(visitor));
         Ok(secret)

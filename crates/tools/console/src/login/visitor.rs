@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use tokio::sync::{Mutex, Notify, Semaphore};
 
 use super::answer::{self, Answer, Page};
-use crate::api::{Api, Messages, Reply};
+use crate::api::{Api, LoadSample, Messages, Reply};
 use crate::past::Past;
 use crate::problem::{AUTH_IS_OFF, Problem, Result};
 use crate::source::{Cluster, Source, blocking};
@@ -77,6 +77,7 @@ impl Visitor {
     pub fn new(
         cluster: Cluster,
         past: Rc<Past>,
+        load: LoadSample,
         idle_timeout: Duration,
         sibling: Option<&Visitor>,
     ) -> Visitor {
@@ -86,7 +87,7 @@ impl Visitor {
         };
         Visitor {
             name: cluster.user.clone().unwrap_or_default(),
-            api: Api::start(Source::Cluster(cluster.clone()), past, sibling.map(|other| &other.api)),
+            api: Api::start(Source::Cluster(cluster.clone()), past, load, sibling.map(|other| &other.api)),
             cluster,
             budget: sibling.map_or_else(new_budget, |sibling| sibling.budget.clone()),
             idle_timeout,
@@ -273,7 +274,9 @@ impl Visitor {
         let result = self.ask_cluster().await;
         // A visitor can abort a call, and with it a check, which then must not count.
         self.checked.set(self.checked.get().max(Some(start)));
-        result
+        let advice = "A shared console needs a member of its `--endpoints` and a quorum to check your login. \
+                      `etcdctl status` shows which members are down.";
+        result.map_err(|problem| if problem.is_timeout() { Problem { advice, ..problem } } else { problem })
     }
 
     /// Fails unless authentication is on, and the password still holds. Go etcd can keep a token valid after either has

@@ -31,6 +31,8 @@ pub struct Monitor {
 pub struct State {
     pub sample: Sample,
     pub report: Report,
+    /// Whether a diagnosis was due, but was left out because no page showed it.
+    pub is_report_stale: bool,
     pub points: VecDeque<Point>,
 }
 
@@ -68,7 +70,12 @@ impl Monitor {
         let mut observer = Observer::new(cluster);
         while self.asked.subscribe().wait_for(is_recent).await.is_ok() {
             let (sample, report) = (observer.sample().await, observer.diagnose().await);
-            self.state.send_replace(Some(State { sample, report, points: VecDeque::new() }));
+            self.state.send_replace(Some(State {
+                sample,
+                report,
+                is_report_stale: false,
+                points: VecDeque::new(),
+            }));
             while is_recent(&self.asked.borrow()) {
                 tokio::time::sleep(SAMPLE_INTERVAL).await;
                 let sample = observer.sample().await;
@@ -80,7 +87,7 @@ impl Monitor {
                 let report = if is_due { Some(observer.diagnose().await) } else { None };
                 self.state.send_modify(|state| {
                     if let Some(state) = state {
-                        state.update(sample, probes, report);
+                        state.update(sample, probes, report, is_shown);
                     }
                 });
             }
@@ -95,17 +102,19 @@ impl State {
             let faults = member.metrics.as_ref().ok().and_then(|metrics| metrics.sum("balsa_member_fault"));
             member.status.as_ref().ok().map(|status| (status.leader, status.errors.clone(), faults))
         };
-        !self.report.time.elapsed().is_ok_and(|age| age < DIAGNOSIS_INTERVAL)
+        self.is_report_stale
+            || !self.report.time.elapsed().is_ok_and(|age| age < DIAGNOSIS_INTERVAL)
             || self.sample.members.iter().map(health).ne(sample.members.iter().map(health))
     }
 
-    fn update(&mut self, sample: Sample, probes: Vec<Option<f64>>, report: Option<Report>) {
+    fn update(&mut self, sample: Sample, probes: Vec<Option<f64>>, report: Option<Report>, is_shown: bool) {
         let time = unix_seconds(sample.time);
         let members = sample.members.iter().zip(probes).filter_map(|(now, probe)| {
             Load::between(self.sample.members.iter().find(|before| before.id == now.id)?, now, probe)
         });
         self.points.retain(|point| (time - HISTORY.as_secs_f64()..time).contains(&point.time));
         self.points.push_back(Point { time, members: members.collect() });
+        self.is_report_stale = !is_shown && self.is_diagnosis_due(&sample);
         self.sample = sample;
         if let Some(report) = report {
             self.report = report;

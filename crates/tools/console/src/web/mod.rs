@@ -27,7 +27,7 @@ use self::guard::{Guard, Permit};
 use self::response::Response;
 use self::shared::Shared;
 pub use self::shared::Sharing;
-use crate::api::Api;
+use crate::api::{Api, LoadSample};
 use crate::login;
 use crate::past::Past;
 use crate::problem::{Problem, Result};
@@ -79,7 +79,10 @@ impl Server {
     /// Serves whoever has the token, until the future is dropped.
     pub async fn run(self, source: Source, past: Past) -> Infallible {
         let serve = async {
-            let site = Personal { guard: self.guard, api: Api::start(source, Rc::new(past), None) };
+            let site = Personal {
+                guard: self.guard,
+                api: Api::start(source, Rc::new(past), LoadSample::default(), None),
+            };
             accept(&self.listener, Site::Personal(Rc::new(site))).await
         };
         LocalSet::new().run_until(serve).await

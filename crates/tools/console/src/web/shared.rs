@@ -3,6 +3,7 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use http::header::{COOKIE, HOST, HeaderName, ORIGIN};
 use http::request::Parts;
 use http::uri::Authority;
@@ -15,6 +16,7 @@ use super::guard::{headers, loopback_host};
 use super::response::{self, Response};
 use super::{BODY_BYTES_MAX, read_body, wrong_method};
 use crate::api::Reply;
+use crate::key::Key;
 use crate::login::{Sessions, Visitor};
 use crate::past::Past;
 use crate::problem::{Problem, Result};
@@ -77,6 +79,9 @@ impl Shared {
                 self.replace_session(head, former, &secret)
             }
             ("logout", former) => self.replace_session(head, former, ""),
+            (_, Some(visitor)) if is_page_of_another(head, &visitor.name) => {
+                Err(Problem::needs_login("Another user has logged in with this browser."))
+            }
             (_, Some(visitor)) => {
                 let idle_s = text(head, HeaderName::from_static("balsa-idle-seconds"))
                     .and_then(|text| text.parse().ok());
@@ -116,6 +121,12 @@ impl Shared {
         let port = text(head, HOST).and_then(|host| host.parse::<Authority>().ok()?.port_u16());
         format!("{prefix}balsa-session-{}", port.unwrap_or(0))
     }
+}
+
+/// All tabs share the cookie, so a page names the user whose data it shows, in Base64.
+fn is_page_of_another(head: &Parts, user: &str) -> bool {
+    text(head, HeaderName::from_static("balsa-user"))
+        .is_some_and(|shown| shown != BASE64_STANDARD.encode(Key::copy(user.as_bytes()).to_string()))
 }
 
 /// Returns the last value of a header.

@@ -74,6 +74,8 @@ export interface ClusterState {
   age: number;
   members: Member[];
   findings: Finding[];
+  /** The findings are only renewed while a page shows them. */
+  areFindingsStale: boolean;
   backup: Backup;
   points: Point[];
 }
@@ -280,7 +282,7 @@ export type StreamRequest<N> = N extends "search"
 export interface Streams {
   changes: { events: (Change & { key: string })[]; total: number; revision: number; hasGap: boolean };
   /** The last message has the outcome. */
-  apply: { done: number; lines?: string[] };
+  apply: { done: number; written?: number; lines?: string[] };
   export: {
     /** The next part of the file. */
     text: string;

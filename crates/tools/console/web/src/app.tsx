@@ -2,7 +2,7 @@
 import { type JSX, render } from "preact";
 import { useEffect, useLayoutEffect, useState } from "preact/hooks";
 import type { Problem } from "./api";
-import { call, onLoginNeeded, takeToken } from "./lib/client";
+import { bindToUser, call, onLoginNeeded, takeToken } from "./lib/client";
 import { type Loaded, useCall } from "./lib/hooks";
 import { link, useRoute } from "./lib/route";
 import { ALL_RIGHTS, mayAdminister, mayChangeBelow, type Session } from "./lib/session";
@@ -50,6 +50,7 @@ function switchTheme(): void {
 /** Returns the session with the rights of its user, which are read again for each `view`. */
 function useSession(view: string): Loaded<Session> {
   const settings = useCall("session", {});
+  if (settings.data?.user) bindToUser(settings.data.user);
   const { data, problem, retry } = useCall("rights", settings.data ? {} : null, {
     epoch: VIEWS.findIndex(({ id }) => id === view),
   });
@@ -91,7 +92,12 @@ function App(): JSX.Element {
       return setLoginReason(undefined);
     }
     setLoginReason({ problem: "The session has ended.", advice: "" });
-    if (user) location.reload();
+    if (!user) return;
+    // Without its views, the page has no edit that could hold back the reload.
+    render(null, document.body);
+    // The address names the keys and the search of the earlier user.
+    if (data) location.replace("/");
+    else location.reload();
   };
   useLayoutEffect(() => {
     tabs.onmessage = ({ data: user }: MessageEvent<string | null>) => switchTo(user);

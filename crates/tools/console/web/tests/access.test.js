@@ -106,6 +106,42 @@ scenario("root manages users, roles and leases, and sees each command", async (t
   assert.equal(stored("/leased"), "");
 });
 
+scenario("a mistyped or long password is explained, and can be typed again", async (tab) => {
+  await tab.open("access", ADMIN);
+  await tab.click("button", "Add user");
+  await tab.find("textbox", "Name").fill("carl");
+  const submit = async (...passwords) => {
+    for (const [at, label] of ["Password", "Password again"].entries()) {
+      const field = tab.find("dialog").getByLabel(label, { exact: true });
+      await field.selectText();
+      await field.pressSequentially(passwords[at]);
+    }
+    await tab.confirm("Review");
+  };
+  await submit("x".repeat(73), "x".repeat(73));
+  await tab.shows("The password has more than 72 bytes");
+  await submit("secret", "secert");
+  await tab.shows("The passwords differ");
+  await submit("secret", "secret");
+  await tab.confirm("Add user");
+  await tab.lists("dialog", []);
+  assert.match(ctl("--user=carl:secret", "user", "get", "carl"), /carl/);
+});
+
+scenario("a wide change of access says whom it affects", async (tab) => {
+  ctlAll("user add dora:pw", "role add wide", "user grant-role dora wide");
+  await tab.open("access", ADMIN);
+  for (const [button, fields, warning] of [
+    ["Grant role to dora", { Role: "root" }, "This lets dora read and write all keys"],
+    ["Grant prefix to wide", { Permission: "write" }, "the users of this role write all keys: dora."],
+    ["Delete role wide", {}, "These users lose the permissions of this role: dora."],
+  ]) {
+    await review(tab, button, fields, "(user|role)");
+    await tab.shows(warning);
+    await tab.confirm("Cancel");
+  }
+});
+
 scenario("a restricted user sees their own folders and actions", async (tab) => {
   ctlAll(
     "user add ann --no-password",
@@ -153,4 +189,10 @@ scenario("a restricted user sees their own folders and actions", async (tab) => 
   await tab.go("access");
   await tab.shows("Only your own user and roles are shown");
   await tab.lists("main button", []);
+
+  await tab.go("keys?folder=/apps/web/");
+  await tab.shows("Waiting for changes");
+  ctl("user", "revoke-role", "ann", "team");
+  put("/apps/web/later", "v");
+  await tab.shows("This user has no permission for that.");
 });

@@ -32,7 +32,7 @@ scenario("the tree counts folders, pages and searches", async (tab) => {
   await tab.find("searchbox").fill("/t/big/249");
   await tab.lists(ROWS, numbered(2500, String).slice(2490));
   await tab.page.reload();
-  await tab.lists(".sidebar .foot", ["10 keys"]);
+  await tab.lists(".sidebar .foot [role=status]", ["10 keys"]);
 });
 
 scenario("the keyboard reaches a value", async (tab) => {

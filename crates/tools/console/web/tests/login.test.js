@@ -282,6 +282,35 @@ test("polls and live views write to the cluster only for new data", async (t) =>
   ctl("auth", "enable");
 });
 
+test("all sessions share one sample of the load", async (t) => {
+  const { url } = await serve(t, SHARED);
+  const sessions = [await logIn(url, "root"), await logIn(url, "root"), await logIn(url, "root")];
+  const samples = await Promise.all(sessions.map((session) => ask(url, "load", {}, session)));
+  assert.match(samples[0], /^200/);
+  assert.equal(new Set(samples).size, 1);
+});
+
+scenario("a page keeps nothing of its user when another one logs in", async (tab) => {
+  const logInAs = async (name) => {
+    await tab.find("textbox", "User").fill(name);
+    await tab.page.getByLabel("Password").fill("pw");
+    await tab.click("button", "Log in");
+  };
+  await tab.open("keys?key=/secret/key", SHARED);
+  await logInAs("root");
+  await tab.click("button", "Edit");
+  await tab.page.locator(".cm-content:focus").waitFor();
+  await tab.page.keyboard.type("unsaved ");
+
+  // The cookie changes without a message to this page.
+  const body = JSON.stringify({ name: "ann", password: "pw" });
+  await tab.page.evaluate((body) => fetch("/api/login", { method: "POST", body }).then(() => {}), body);
+  await tab.shows(/(Another user has logged in with this browser|The session has ended). Log in/);
+  await logInAs("ann");
+  await tab.shows(/ann @ .*\/team\//);
+  assert.doesNotMatch(tab.page.url() + (await tab.page.content()), /secret|unsaved|no permission/);
+});
+
 scenario("visitors log in as themselves, and keep an edit through a new login", async (tab) => {
   const logInAs = async (name, password) => {
     await tab.find("textbox", "User").fill(name);

@@ -1,6 +1,7 @@
 // Members, findings, plots and the backup.
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
+import { setTimeout as sleep } from "node:timers/promises";
 import { CLUSTER, eventually, put, scenario, settings } from "./harness.js";
 
 scenario("the overview shows members, plots and the backup", async (tab) => {
@@ -21,7 +22,14 @@ scenario("the overview shows members, plots and the backup", async (tab) => {
 scenario("a lost member is explained, although it is the only endpoint", async (tab) => {
   await tab.open("overview", [...CLUSTER, "--command-timeout=2s"]);
   await tab.shows("3 of 3 members responding");
+  // The console samples the members, but leaves out the diagnosis, while no page shows it.
+  await tab.click("link", "Access");
+  await sleep(4000);
   process.kill(settings.pids[0], "SIGKILL");
+  await sleep(3000);
+  await tab.click("link", "Overview");
+  await tab.shows("2 of 3 members");
+  assert.doesNotMatch((await tab.texts("main"))[0], /Healthy|No problems found/);
   await tab.shows(
     /Needs attention 2 of 3 members.*m1 does not respond at .*If it does not run, start it.*no response connection refused/,
   );

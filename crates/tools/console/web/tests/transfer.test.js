@@ -1,5 +1,6 @@
 // Uploads, copies and renames, and an editor beside other writers.
 import assert from "node:assert/strict";
+import { writeFileSync } from "node:fs";
 import {
   CLUSTER,
   ctl,
@@ -51,6 +52,46 @@ scenario("an upload shows what it creates and overwrites", async (tab) => {
   await tab.confirm("Write 2 keys");
   await tab.lists(OUTCOME, ["Wrote 2 keys."]);
   assert.equal(ctl("export", "/u/"), file);
+});
+
+scenario("an upload writes the file as it is now", async (tab) => {
+  const [typo, corrected, last] = ["typo", "corrected", "corrected again"].map((value) => {
+    put("/file/key", value);
+    return ctl("export", "/file/");
+  });
+  ctl("del", "/file/key");
+  await tab.open("keys?folder=/file/", WRITABLE);
+  await tab.click("button", "Upload");
+  const input = tab.page.getByLabel("File");
+  const choose = async (text) => {
+    writeFileSync("keys.json", text);
+    await Promise.all([tab.page.waitForResponse("**/api/upload"), input.setInputFiles("keys.json")]);
+  };
+  await choose(typo);
+  writeFileSync("keys.json", corrected);
+  await tab.confirm("Write 1 key");
+  await tab.shows("The file has changed since the preview");
+  assert.equal(stored("/file/key"), "");
+
+  await choose(corrected);
+  await choose(last);
+  await tab.confirm("Write 1 key");
+  await tab.lists(OUTCOME, ["Wrote 1 key."]);
+  assert.equal(stored("/file/key"), "corrected again");
+});
+
+scenario("a rename that moves nothing stays on the old key", async (tab) => {
+  put("/n/old", "v");
+  await tab.open("keys?key=/n/old", WRITABLE);
+  await tab.click("button", "Rename");
+  await preview(tab, "/n/new");
+  await tab.lists(PREVIEW, ["Create 1 key:", "/n/new", "Delete 1 key with the old name:", "/n/old"]);
+  put("/n/old", "edited");
+  await tab.confirm("Rename 1 key");
+  await tab.shows("Wrote 0 keys.");
+  await tab.confirm("Close");
+  await tab.lists(".code", ["edited"]);
+  await tab.lists("h2", ["/n/old"]);
 });
 
 scenario("a rename keeps leases, and leaves alone what has changed since the preview", async (tab) => {

@@ -1,5 +1,6 @@
 // Sends calls to the server. Failures are results, so that every view shows them in place.
 import type { Calls, Problem, Streams } from "../api";
+import { toBase64 } from "./content";
 import { load, save } from "./storage";
 
 export type Result<T> = { data: T; problem?: undefined } | { data?: undefined; problem: Problem };
@@ -34,10 +35,18 @@ export function onLoginNeeded(handler: (reason: Problem) => void): void {
   loginHandler = handler;
 }
 
+let pageUser: string | undefined;
+
+/** Makes a shared console refuse the calls of this page once the cookie belongs to another user. */
+export function bindToUser(user: string): void {
+  pageUser ??= toBase64(new TextEncoder().encode(user));
+}
+
 function post(name: string, request: object, signal?: AbortSignal): Promise<Response> {
   const token = load("token");
   const headers = {
     ...(token && { authorization: `Bearer ${token}` }),
+    ...(pageUser && name !== "session" && { "balsa-user": pageUser }),
     "content-type": "application/json",
     // Calls that the page repeats by itself must not keep a session open.
     "balsa-idle-seconds": String(Math.floor((Date.now() - lastInput) / 1000)),

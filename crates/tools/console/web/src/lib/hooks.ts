@@ -4,32 +4,82 @@ import { useCallback, useEffect, useLayoutEffect, useRef, useState } from "preac
 import type { Calls, Problem, StreamRequest, Streams } from "../api";
 import { call, stream } from "./client";
 
+/** Data counts as stale when its successor is this late. */
+const LATE_MS = 5000;
+/** A live stream sends a message at least this often. */
+const LIVE_PERIOD_MS = 2000;
+const FOLLOW_DELAY_MIN_MS = 1000;
+const FOLLOW_DELAY_MAX_MS = 60_000;
+
 export interface Loaded<T> {
   /** The last response. It stays if a later attempt fails. */
   data?: T;
+  /** When `data` arrived, in seconds since 1970. */
+  readAt?: number;
+  /** Whether the last attempt to load `data` has failed or is late. */
+  isStale?: boolean;
   problem?: Problem;
   retry: () => void;
 }
 
 type Update<T> = (change: (old?: T) => T | undefined, problem?: Problem) => void;
 
-/** Runs `load` whenever it or `epoch` changes, and aborts the previous run. */
-function useLoader<T>(load: (signal: AbortSignal, update: Update<T>) => Promise<void>, epoch = 0): Loaded<T> {
-  const [state, setState] = useState<{ load?: unknown; data?: T; problem?: Problem }>({});
+/**
+ * Runs `load` whenever it or `epoch` changes, and aborts the previous run. `periodMs` is the time between its updates,
+ * if it repeats them.
+ */
+function useLoader<T>(
+  load: (signal: AbortSignal, update: Update<T>) => Promise<void>,
+  epoch = 0,
+  periodMs = 0,
+): Loaded<T> {
+  const [state, setState] = useState<Omit<Loaded<T>, "retry"> & { load?: unknown }>({});
   const [attempt, setAttempt] = useState(0);
   useEffect(() => {
     const abort = new AbortController();
+    const markStale = (): void => setState((old) => ({ ...(old.load === load && old), load, isStale: true }));
+    let timer = setTimeout(markStale, LATE_MS);
     void load(abort.signal, (change, problem) => {
       if (abort.signal.aborted) return;
-      setState((old) => ({ load, data: change(old.load === load ? old.data : undefined), problem }));
-    });
-    return () => abort.abort();
-  }, [load, epoch, attempt]);
+      clearTimeout(timer);
+      if (periodMs) timer = setTimeout(markStale, periodMs + LATE_MS);
+      setState((old) => {
+        const data = change(old.load === load ? old.data : undefined);
+        if (!problem) return { load, data, readAt: Date.now() / 1000 };
+        return { load, data, problem, readAt: old.readAt, isStale: true };
+      });
+    }).then(() => clearTimeout(timer));
+    return () => {
+      abort.abort();
+      clearTimeout(timer);
+    };
+  }, [load, epoch, periodMs, attempt]);
   const retry = (): void => {
     setState({});
     setAttempt(attempt + 1);
   };
-  return state.load === load ? { data: state.data, problem: state.problem, retry } : { retry };
+  return state.load === load ? { ...state, retry } : { retry };
+}
+
+/**
+ * Returns an epoch, and a function that raises it after a delay. The delay doubles while the calls go on, so that a busy
+ * cluster is not read all the time.
+ */
+export function useDelayedEpoch(): [number, () => void] {
+  const [epoch, setEpoch] = useState(0);
+  const pace = useRef({ delayMs: 0, raisedAt: 0, isWaiting: false }).current;
+  const raise = useCallback(() => {
+    if (pace.isWaiting) return;
+    const isBusy = Date.now() - pace.raisedAt < 2 * pace.delayMs;
+    pace.delayMs = isBusy ? Math.min(2 * pace.delayMs, FOLLOW_DELAY_MAX_MS) : FOLLOW_DELAY_MIN_MS;
+    pace.isWaiting = true;
+    setTimeout(() => {
+      pace.isWaiting = false;
+      pace.raisedAt = Date.now();
+      setEpoch((old) => old + 1);
+    }, pace.delayMs);
+  }, [pace]);
+  return [epoch, raise];
 }
 
 /** Sends a call, unless `request` is null. Repeats it every `intervalMs` while the page is visible, and when `epoch` changes. */
@@ -51,30 +101,71 @@ export function useCall<N extends keyof Calls>(
     },
     [name, body, intervalMs],
   );
-  return useLoader(load, epoch);
+  return useLoader(load, epoch, intervalMs);
+}
+
+/** Makes data stale while the poll that notices its changes fails or is late. */
+export function followedBy<T>(loaded: Loaded<T>, poll: Loaded<unknown>): Loaded<T> {
+  return { ...loaded, problem: loaded.problem ?? poll.problem, isStale: loaded.isStale || poll.isStale };
 }
 
 export interface Pages<N extends keyof Calls> extends Loaded<Calls[N][1][]> {
   isLoading: boolean;
-  /** Appends the response to another request. */
-  more: (request: Calls[N][0]) => void;
+  /** Appends the next page. */
+  more: () => void;
 }
 
-/** Loads a first page like `useCall`, and further pages on demand. */
-export function usePages<N extends keyof Calls>(name: N, request: Calls[N][0] | null, epoch = 0): Pages<N> {
-  const { data: first, problem, retry } = useCall(name, request, { epoch });
-  const [state, setState] = useState<{ pages: Calls[N][1][]; problem?: Problem; isLoading?: boolean }>();
-  const own = state?.pages[0] === first ? state : undefined;
-  const pages = own?.pages ?? (first === undefined ? undefined : [first]);
-  const more = (next: Calls[N][0]): void => {
-    if (!pages || own?.isLoading) return;
+/**
+ * Loads a first page, and further pages on demand. A new `epoch` loads as many pages again. `next` returns what the
+ * request needs to go on after a page, or null at the end.
+ */
+export function usePages<N extends keyof Calls>(
+  name: N,
+  request: Calls[N][0] | null,
+  next: (page: Calls[N][1]) => Partial<Calls[N][0]> | null,
+  epoch: number,
+): Pages<N> {
+  type Page = Calls[N][1];
+  const body = request && JSON.stringify(request);
+  const wanted = useRef({ body, count: 1 });
+  if (wanted.current.body !== body) wanted.current = { body, count: 1 };
+  const requestAfter = useCallback(
+    (pages: Page[]): Calls[N][0] | null => {
+      const last = pages.at(-1);
+      const position = last === undefined ? {} : next(last);
+      return body && position ? { ...(JSON.parse(body) as Calls[N][0]), ...position } : null;
+    },
+    [body, next],
+  );
+  const load = useCallback(
+    async (signal: AbortSignal, update: Update<Page[]>) => {
+      const pages: Page[] = [];
+      for (let request; pages.length < wanted.current.count && (request = requestAfter(pages));) {
+        const result = await call(name, request, signal);
+        if (result.problem) return update((old) => old, result.problem);
+        pages.push(result.data);
+      }
+      if (pages.length) update(() => pages);
+    },
+    [name, requestAfter],
+  );
+  const loaded = useLoader(load, epoch);
+
+  const [state, setState] = useState<{ pages: Page[]; problem?: Problem; isLoading?: boolean }>();
+  const own = state?.pages[0] === loaded.data?.[0] ? state : undefined;
+  const pages = own?.pages ?? loaded.data;
+  const more = (): void => {
+    const request = pages && requestAfter(pages);
+    if (!request || own?.isLoading) return;
+    wanted.current.count = pages.length + 1;
     setState({ pages, isLoading: true });
-    void call(name, next).then((result) => {
-      const loaded = result.problem ? { pages, problem: result.problem } : { pages: [...pages, result.data] };
-      setState((old) => (old?.pages === pages ? loaded : old));
+    void call(name, request).then((result) => {
+      const longer = result.problem ? { pages, problem: result.problem } : { pages: [...pages, result.data] };
+      setState((old) => (old?.pages === pages ? longer : old));
     });
   };
-  return { data: pages, problem: problem ?? own?.problem, isLoading: own?.isLoading ?? false, retry, more };
+  const problem = loaded.problem ?? own?.problem;
+  return { ...loaded, data: pages, problem, isLoading: own?.isLoading ?? false, more };
 }
 
 /** The streams that pause in a hidden tab, each with what its request needs to go on after its last message. */
@@ -137,7 +228,10 @@ export function useStream<N extends keyof Streams>(
     running.current?.abort();
     setStopped(true);
   };
-  return { ...useLoader(load), stop, isStopped };
+  const isLive = name in RESUMES;
+  const loaded = useLoader(load, 0, isLive ? LIVE_PERIOD_MS : 0);
+  // Other streams report their progress, which a failure does not outdate.
+  return { ...loaded, isStale: isLive && loaded.isStale, stop, isStopped };
 }
 
 /** Lets the browser ask before it closes the page. */

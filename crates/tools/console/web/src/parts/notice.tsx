@@ -1,6 +1,7 @@
 // Problems, shown in the place of what is missing.
 import type { ComponentChildren, JSX } from "preact";
 import type { Problem } from "../api";
+import { clock, instant } from "../lib/format";
 import type { Loaded } from "../lib/hooks";
 import { Prose } from "./basics";
 
@@ -15,7 +16,24 @@ export function Notice({ problem, retry }: { problem: Problem; retry?: () => voi
   );
 }
 
-/** Shows data when it has arrived, and the problem if its last attempt has failed. */
+type Age = Pick<Loaded<unknown>, "readAt" | "isStale">;
+
+/** Warns of stale data. The elements after it lose their colours. */
+export function Stale({ readAt = 0, isStale }: Age): JSX.Element | null {
+  if (!isStale) return null;
+  return (
+    <p class="notice warning stale" role="status">
+      This may be out of date. It was read on {instant(readAt)}.
+    </p>
+  );
+}
+
+/** The time of data that does not follow every change. */
+export function ReadAt({ readAt }: Age): JSX.Element | null {
+  return readAt ? <span class="muted">Read at {clock(readAt)}.</span> : null;
+}
+
+/** Shows data when it has arrived, the problem if its last attempt has failed, and a warning if the data is stale. */
 export function Await<T>({
   loaded,
   children,
@@ -27,6 +45,7 @@ export function Await<T>({
   return (
     <>
       {problem && <Notice problem={problem} retry={retry} />}
+      {data !== undefined && <Stale {...loaded} />}
       {data !== undefined
         ? children(data)
         : !problem && (

@@ -6,7 +6,7 @@ import { useCall } from "../lib/hooks";
 import { link, type ViewProps } from "../lib/route";
 import { mayAdminister } from "../lib/session";
 import { Badge, Card, Empty, Table } from "../parts/basics";
-import { Await } from "../parts/notice";
+import { Await, ReadAt } from "../parts/notice";
 import { StepButton, StepDialog } from "./admin";
 
 const TYPES = { READ: "read", WRITE: "write", READWRITE: "read, write" };
@@ -30,7 +30,7 @@ export function Access({ session }: ViewProps): JSX.Element {
     <Await loaded={loaded}>
       {(state) => (
         <div class="access">
-          <Summary {...state} />
+          <Summary {...state} readAt={loaded.readAt} />
           <Users {...state} open={open} />
           <Roles {...state} open={open} />
           {step && <StepDialog step={step} roles={grantable(state)} onClose={close} />}
@@ -45,7 +45,7 @@ function grantable({ roles }: State): string[] {
   return [...roles.map(({ name }) => name).filter((name) => name !== "root"), "root"];
 }
 
-function Summary({ isEnabled, isPartial }: State): JSX.Element {
+function Summary({ isEnabled, isPartial, readAt }: State & { readAt?: number }): JSX.Element {
   return (
     <div class={isEnabled ? "notice good" : "notice note"}>
       <p>
@@ -57,6 +57,7 @@ function Summary({ isEnabled, isPartial }: State): JSX.Element {
         )}
         {isPartial && "Only your own user and roles are shown. Listing the others takes the role root."}
       </p>
+      <ReadAt readAt={readAt} />
     </div>
   );
 }

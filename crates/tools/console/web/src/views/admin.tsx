@@ -24,6 +24,17 @@ const TITLES: Record<Step["action"], string> = {
 const ASKING: Step["action"][] = ["addUser", "setPassword", "grantRole", "addRole", "grantPrefix"];
 const ACCESS = { read: "read", write: "write", readwrite: "read and write" };
 const MISMATCH: Problem = { problem: "The passwords differ.", advice: "Type both again." };
+/** The limit of bcrypt. */
+const PASSWORD_BYTES_MAX = 72;
+const TOO_LONG: Problem = {
+  problem: `The password has more than ${PASSWORD_BYTES_MAX} bytes.`,
+  advice: "Choose a shorter one. A letter outside ASCII takes several bytes.",
+};
+
+function checkPassword(password: string, repeated: string): Problem | undefined {
+  if (password !== repeated) return MISMATCH;
+  return new TextEncoder().encode(password).length > PASSWORD_BYTES_MAX ? TOO_LONG : undefined;
+}
 
 interface Props {
   /** The form begins with these values. */
@@ -59,15 +70,17 @@ export function StepDialog({ step: first, roles = [], onClose }: Props): JSX.Ele
   const [step, setStep] = useState(first);
   const [password, setPassword] = useState("");
   const [repeated, setRepeated] = useState("");
-  const [isSubmitted, setSubmitted] = useState(!asks);
+  const [problem, setProblem] = useState<Problem>();
+  const [isReady, setReady] = useState(!asks);
   const needsPassword = step.action === "setPassword" || (step.action === "addUser" && step.hasPassword);
-  const isReady = isSubmitted && (!needsPassword || password === repeated);
   const described = useCall("describeStep", isReady ? step : null);
   const title = TITLES[step.action];
   const cancel = (): void => onClose(false);
   const submit = (event: Event): void => {
     event.preventDefault();
-    setSubmitted(true);
+    const problem = needsPassword ? checkPassword(password, repeated) : undefined;
+    setProblem(problem);
+    setReady(!problem);
   };
   const cancelButton = (
     <button type="button" name="cancel" onClick={cancel}>
@@ -92,7 +105,7 @@ export function StepDialog({ step: first, roles = [], onClose }: Props): JSX.Ele
                   onDone={() => onClose(true)}
                   onCancel={cancel}
                 >
-                  {asks && <button onClick={() => setSubmitted(false)}>Back</button>}
+                  {asks && <button onClick={() => setReady(false)}>Back</button>}
                 </Confirm>
               </>
             )}
@@ -100,7 +113,7 @@ export function StepDialog({ step: first, roles = [], onClose }: Props): JSX.Ele
           {!described.data && <div class="actions">{cancelButton}</div>}
         </>
       ) : (
-        <form onSubmit={submit} onInputCapture={() => setSubmitted(false)}>
+        <form onSubmit={submit}>
           <Fields step={step} setStep={setStep} roles={roles} />
           {needsPassword && (
             <>
@@ -108,7 +121,7 @@ export function StepDialog({ step: first, roles = [], onClose }: Props): JSX.Ele
               <Field label="Password again" password="new-password" value={repeated} set={setRepeated} />
             </>
           )}
-          {isSubmitted && <Notice problem={MISMATCH} />}
+          {needsPassword && problem && <Notice problem={problem} />}
           <div class="actions">
             {cancelButton}
             <button class="primary good">Review</button>

@@ -19,7 +19,7 @@ const ORDERS = [
 
 export function Load({ params: { by }, session }: ViewProps): JSX.Element {
   const { id, value } = ORDERS.find(({ id }) => id === by) ?? ORDERS[0];
-  const loaded = useCall("load", session.mode === "snapshot" ? null : {}, { intervalMs: 1000 });
+  const loaded = useCall("load", session.mode === "snapshot" ? null : {}, { intervalMs: 2000 });
   if (session.mode === "snapshot") return <Empty>A snapshot has no load.</Empty>;
   const first = (rows: LoadRow[]): LoadRow[] =>
     [...rows].sort((a, b) => value(b.per_second) - value(a.per_second)).slice(0, ROWS_MAX);

@@ -1,6 +1,6 @@
 // Live changes below a prefix.
 import type { JSX } from "preact";
-import { useState } from "preact/hooks";
+import { useEffect, useState } from "preact/hooks";
 import type { Change, Streams } from "../../api";
 import { count, relative, size } from "../../lib/format";
 import { useStream } from "../../lib/hooks";
@@ -31,10 +31,15 @@ export function Changes({
   folder,
   prefix,
   session,
+  onKeysChanged,
   children,
-}: Parent & { folder: string; prefix: string; session: Session }): JSX.Element {
+}: Parent & { folder: string; prefix: string; session: Session; onKeysChanged: () => void }): JSX.Element {
   const loaded = useStream("changes", { prefix: folder }, merge);
   const [paused, setPaused] = useState<Batch>();
+  const lastCreationOrDeletion = loaded.data?.events.find(({ version }) => version <= 1)?.revision;
+  useEffect(() => {
+    if (lastCreationOrDeletion && !paused) onKeysChanged();
+  }, [lastCreationOrDeletion, paused, onKeysChanged]);
   return (
     <>
       <div class="bar">

@@ -1,9 +1,9 @@
 // One key: its value or its history, and the buttons that change it.
 import type { JSX } from "preact";
-import { useEffect, useState } from "preact/hooks";
+import { useEffect, useRef, useState } from "preact/hooks";
 import type { Value } from "../../api";
 import { size, whole } from "../../lib/format";
-import { useCall } from "../../lib/hooks";
+import { followedBy, useCall } from "../../lib/hooks";
 import { integer, link, type ViewProps } from "../../lib/route";
 import { mayChange } from "../../lib/session";
 import { Choice, Empty, Path } from "../../parts/basics";
@@ -21,9 +21,11 @@ interface Props extends ViewProps {
   name: string;
   epoch: number;
   refresh: () => void;
+  /** Is called when the key turns out to be deleted, or created. */
+  onKeysChanged: () => void;
 }
 
-export function Detail({ name, params, session, epoch, refresh }: Props): JSX.Element {
+export function Detail({ name, params, session, epoch, refresh, onKeysChanged }: Props): JSX.Element {
   const { prefix = "", format } = params;
   const tab = params.tab === "history" ? "history" : "value";
   const revision = integer(params.revision ?? params.at);
@@ -37,7 +39,15 @@ export function Detail({ name, params, session, epoch, refresh }: Props): JSX.El
   });
   const value = loaded.data;
   const isFollowed = tab === "value" && !revision && session.mode !== "snapshot";
-  const latest = useCall("revision", isFollowed ? { key: name } : null, { intervalMs: FOLLOW_INTERVAL_MS });
+  const isPolled = isFollowed || (tab === "history" && session.mode !== "snapshot");
+  const latest = useCall("revision", isPolled ? { key: name } : null, { intervalMs: FOLLOW_INTERVAL_MS });
+  const exists = latest.data === undefined ? undefined : latest.data > 0;
+  const existed = useRef(true);
+  useEffect(() => {
+    if (exists === undefined || exists === existed.current) return;
+    existed.current = exists;
+    onKeysChanged();
+  }, [exists, onKeysChanged]);
   const isOutdated =
     value !== undefined && latest.data !== undefined && latest.data !== (value?.revision ?? 0);
   useEffect(() => {
@@ -94,9 +104,9 @@ export function Detail({ name, params, session, epoch, refresh }: Props): JSX.El
         </div>
       )}
       {tab === "history" ? (
-        <History name={name} epoch={epoch} hasBackup={session.hasBackup} {...viewer} />
+        <History name={name} epoch={epoch} latest={latest} hasBackup={session.hasBackup} {...viewer} />
       ) : (
-        <Await loaded={{ ...loaded, problem: loaded.problem ?? latest.problem }}>
+        <Await loaded={followedBy(loaded, latest)}>
           {(value) =>
             value ? (
               <>

@@ -5,7 +5,7 @@ import { count, instant, relative } from "../../lib/format";
 import { useCall } from "../../lib/hooks";
 import { link, type ViewProps } from "../../lib/route";
 import { Badge, Empty, Path, Prose, Table } from "../../parts/basics";
-import { Await } from "../../parts/notice";
+import { Await, ReadAt } from "../../parts/notice";
 import { FolderActions } from "./folder";
 import { momentOf, sameTree } from "./moment";
 import { Restore } from "./restore";
@@ -115,7 +115,8 @@ export function Earlier({ folder, params, session, epoch, refresh }: Props): JSX
               )}
               <p class="foot">
                 <Prose text={extent} />{" "}
-                {omitted > 0 && `Left out: ${count(omitted, "older and smaller row")}.`}
+                {omitted > 0 && `Left out: ${count(omitted, "older and smaller row")}.`}{" "}
+                <ReadAt {...loaded} />
               </p>
             </>
           )}

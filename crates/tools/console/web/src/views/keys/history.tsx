@@ -1,8 +1,9 @@
 // The versions of a key, and the difference between any two revisions.
 import type { JSX } from "preact";
+import { useEffect } from "preact/hooks";
 import type { Calls, Logged, Version } from "../../api";
 import { instant, size } from "../../lib/format";
-import { useCall, usePages } from "../../lib/hooks";
+import { followedBy, type Loaded, useCall, useDelayedEpoch, usePages } from "../../lib/hooks";
 import { integer, link } from "../../lib/route";
 import { Badge, Table } from "../../parts/basics";
 import { Await, Notice } from "../../parts/notice";
@@ -34,15 +35,28 @@ function merge(stored: Version[], logged: Logged[]): Row[] {
   ];
 }
 
-export function History({
-  name: key,
-  epoch,
-  hasBackup,
-  ...viewer
-}: ViewerProps & { name: string; epoch: number; hasBackup: boolean }): JSX.Element {
+function older({ end, before }: Calls["history"][1]): { before: number; search: boolean } | null {
+  return end === "more" || end === "searchable" ? { before, search: end === "searchable" } : null;
+}
+
+interface Props extends ViewerProps {
+  name: string;
+  epoch: number;
+  /** The revision in which the key was last written, or 0 if it does not exist. */
+  latest: Loaded<number>;
+  hasBackup: boolean;
+}
+
+export function History({ name: key, epoch, latest, hasBackup, ...viewer }: Props): JSX.Element {
   const { params, reveal } = viewer;
-  const pages = usePages("history", { key, search: false }, epoch);
+  const [reloads, reload] = useDelayedEpoch();
+  const pages = usePages("history", { key, search: false }, older, epoch + reloads);
   const stored = pages.data?.flatMap((page) => page.versions) ?? [];
+  const listed = stored[0]?.version ? stored[0].revision : 0;
+  const isOutdated = pages.data !== undefined && latest.data !== undefined && latest.data !== listed;
+  useEffect(() => {
+    if (isOutdated) reload();
+  }, [isOutdated, latest.data, reload]);
   const logged = useCall("versions", hasBackup ? { key } : null, { epoch });
   const versions = merge(stored, logged.data ?? []);
   const last = pages.data?.at(-1);
@@ -64,7 +78,7 @@ export function History({
     ["to", "To", to],
   ] as const;
   return (
-    <Await loaded={pages}>
+    <Await loaded={followedBy(pages, latest)}>
       {() =>
         last && (
           <>
@@ -133,6 +147,7 @@ export function History({
               <p>
                 {!versions.length && "This key does not exist. "}
                 {(versions.length > 0 || last.end !== "complete") && ENDS[last.end]}{" "}
+                {isOutdated && "The key has changed since this list was read. "}
                 {hasBackup && !logged.data && !logged.problem && "Reading the backup… "}
                 {!versions.length && (
                   <a href={link("keys", { prefix: key, tab: "earlier" })}>
@@ -141,9 +156,7 @@ export function History({
                 )}
               </p>
               {(last.end === "more" || last.end === "searchable") && (
-                <button
-                  onClick={() => pages.more({ key, before: last.before, search: last.end === "searchable" })}
-                >
+                <button onClick={pages.more}>
                   {pages.isLoading ? "Loading…" : last.end === "more" ? "Show older" : "Search the history"}
                 </button>
               )}

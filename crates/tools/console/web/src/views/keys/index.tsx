@@ -1,6 +1,7 @@
 // The tree of keys, beside the selected key or the changes in the selected folder.
 import type { JSX } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
+import { useDelayedEpoch } from "../../lib/hooks";
 import { link, type Params, type ViewProps } from "../../lib/route";
 import { mayChangeBelow } from "../../lib/session";
 import { Choice, Empty, IconButton } from "../../parts/basics";
@@ -23,6 +24,8 @@ const SEARCHES: [string, string][] = [
 export function Keys({ params, session }: ViewProps): JSX.Element {
   const { prefix = "", find = "", key, folder = prefix } = params;
   const [epoch, setEpoch] = useState(0);
+  // The tree follows the creations and deletions that the view beside it notices.
+  const [treeEpoch, onKeysChanged] = useDelayedEpoch();
   const [isCreating, setCreating] = useState(false);
   const refresh = (): void => setEpoch((old) => old + 1);
   const onCreated = (created?: string): void => {
@@ -52,12 +55,20 @@ export function Keys({ params, session }: ViewProps): JSX.Element {
         {find && prefix ? (
           <Matches key={epoch} params={params} />
         ) : (
-          <Tree key={prefix} root={prefix} params={params} epoch={epoch} />
+          <Tree key={prefix} root={prefix} params={params} epoch={epoch + treeEpoch} />
         )}
       </section>
       <section class="card detail">
         {key ? (
-          <Detail key={key} name={key} params={params} session={session} epoch={epoch} refresh={refresh} />
+          <Detail
+            key={key}
+            name={key}
+            params={params}
+            session={session}
+            epoch={epoch}
+            refresh={refresh}
+            onKeysChanged={onKeysChanged}
+          />
         ) : find && prefix ? (
           <Empty>Choose a key to see its value and history.</Empty>
         ) : session.mode === "snapshot" || params.at || params.tab === "earlier" ? (
@@ -70,7 +81,13 @@ export function Keys({ params, session }: ViewProps): JSX.Element {
             refresh={refresh}
           />
         ) : (
-          <Changes key={folder} folder={folder} prefix={prefix} session={session}>
+          <Changes
+            key={folder}
+            folder={folder}
+            prefix={prefix}
+            session={session}
+            onKeysChanged={onKeysChanged}
+          >
             <FolderActions folder={folder} moment={momentOf(params)} session={session} refresh={refresh} />
           </Changes>
         )}

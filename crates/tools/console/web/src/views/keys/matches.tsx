@@ -4,7 +4,7 @@ import type { Streams } from "../../api";
 import { count } from "../../lib/format";
 import { useStream } from "../../lib/hooks";
 import { link, type Params } from "../../lib/route";
-import { Await } from "../../parts/notice";
+import { Await, ReadAt } from "../../parts/notice";
 import { momentOf, sameTree } from "./moment";
 
 type Found = Streams["search"];
@@ -36,7 +36,8 @@ export function Matches({ params }: { params: Params }): JSX.Element {
             {count(keys.length, "key")}.{end === "more" && " Type more to narrow the search."}
             {inValues && " Values of Secrets are left out."}
             {isRestricted && " Only keys that this user may read are searched."}
-            {!end && loaded.isStopped && ` Stopped after ${count(read, "key")}.`}
+            {!end && loaded.isStopped && ` Stopped after ${count(read, "key")}.`}{" "}
+            {end && <ReadAt {...loaded} />}
           </p>
           {!end && !loaded.isStopped && !loaded.problem && (
             <div class="bar">

@@ -1,11 +1,16 @@
 // The moment at which the tree is shown. The address has it as `at` and `timeline`.
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
-import type { Moment } from "../../api";
+import type { Moment, Problem } from "../../api";
 import { instant } from "../../lib/format";
 import { useCall } from "../../lib/hooks";
 import { integer, link, type Params, type ViewProps } from "../../lib/route";
 import { Notice } from "../../parts/notice";
+
+const NO_REVISION: Problem = {
+  problem: "This is not a revision.",
+  advice: "Type a whole number. Times need a continuous backup (`--backup-url`).",
+};
 
 export function momentOf({ at, timeline }: Params): Moment {
   return { revision: integer(at), timeline: at ? integer(timeline) : 0 };
@@ -16,9 +21,13 @@ export function sameTree({ prefix, at, timeline, time }: Params): Params {
   return { prefix, at, timeline: at && timeline, time };
 }
 
-function travel({ prefix, key, folder, namespace }: Params, moment?: Moment & { time?: string }): string {
+function travel(
+  { prefix, find, key, folder, namespace }: Params,
+  moment?: Moment & { time?: string },
+): string {
   return link("keys", {
     prefix,
+    find,
     key,
     folder,
     namespace,
@@ -31,7 +40,7 @@ function travel({ prefix, key, folder, namespace }: Params, moment?: Moment & { 
 export function MomentBar({ params, session }: ViewProps): JSX.Element {
   const [text, setText] = useState(params.at ?? "");
   const [time, setTime] = useState("");
-  const { data, problem, retry } = useCall("moment", time ? { time } : null);
+  const { data, problem, retry } = useCall("moment", time && session.hasBackup ? { time } : null);
   useEffect(() => {
     if (!data) return;
     setTime("");
@@ -52,7 +61,7 @@ export function MomentBar({ params, session }: ViewProps): JSX.Element {
           value={text}
           onInput={(event) => setText(event.currentTarget.value)}
         />
-        <button>{time && !problem ? "Replaying…" : "Show"}</button>
+        <button>{time && session.hasBackup && !problem ? "Replaying…" : "Show"}</button>
         {params.at && (
           <a class="button" href={travel(params)}>
             Now
@@ -64,6 +73,7 @@ export function MomentBar({ params, session }: ViewProps): JSX.Element {
           The last recorded state up to that time is of {instant(Date.parse(params.time) / 1000)}.
         </p>
       )}
+      {time && !session.hasBackup && <Notice problem={NO_REVISION} />}
       {problem && <Notice problem={problem} retry={retry} />}
     </>
   );

@@ -16,11 +16,13 @@ interface Props extends Parent {
   verb: string;
   /** Missing while the choices, which are the children, are incomplete. */
   preview?: Loaded<Preview>;
-  /** Gets whether the plan was confirmed. */
-  onClose: (hasRun: boolean) => void;
+  /** Returns whether the preview still holds. Is called before the plan is written. */
+  verify?: () => Promise<boolean>;
+  /** Gets whether a key was written. */
+  onClose: (hasWritten: boolean) => void;
 }
 
-export function PlanDialog({ title, subject, verb, preview, onClose, children }: Props): JSX.Element {
+export function PlanDialog({ title, subject, verb, preview, verify, onClose, children }: Props): JSX.Element {
   const [confirmed, setConfirmed] = useState<{ plan: number }>();
   const run = useStream("apply", confirmed ?? null);
   const data = preview?.data;
@@ -31,7 +33,10 @@ export function PlanDialog({ title, subject, verb, preview, onClose, children }:
     setConfirmed(undefined);
     preview?.retry();
   };
-  const close = (): void => onClose(Boolean(confirmed));
+  const close = (): void => onClose(Boolean(run.data?.written));
+  const confirm = async (plan: number): Promise<void> => {
+    if (!verify || (await verify())) setConfirmed({ plan });
+  };
   return (
     <Dialog title={title} onClose={close}>
       {subject && <p class="data">{subject}</p>}
@@ -57,10 +62,7 @@ export function PlanDialog({ title, subject, verb, preview, onClose, children }:
         </button>
         {!confirmed && data && data.writes > 0 && (
           // The second half of a double click is no confirmation.
-          <button
-            class="primary good"
-            onClick={({ detail }) => detail <= 1 && setConfirmed({ plan: data.plan })}
-          >
+          <button class="primary good" onClick={({ detail }) => detail <= 1 && void confirm(data.plan)}>
             {verb} {count(data.writes, "key")}
           </button>
         )}

@@ -1,6 +1,6 @@
 // The buttons and dialogs that copy, rename and upload keys.
 import type { JSX } from "preact";
-import { useState } from "preact/hooks";
+import { useRef, useState } from "preact/hooks";
 import type { Problem } from "../../api";
 import { toBase64 } from "../../lib/content";
 import { size } from "../../lib/format";
@@ -13,6 +13,10 @@ import { PlanDialog } from "./plan";
 
 /** In Base64, this is within the server's limit for a request. */
 const FILE_BYTES_MAX = 12_000_000;
+const CHANGED: Problem = {
+  problem: "The file has changed since the preview. Nothing was written.",
+  advice: "Choose it again.",
+};
 
 interface Props {
   target: Target;
@@ -48,7 +52,7 @@ function Transfer({
 }: {
   verb: string;
   target: Target;
-  /** Gets the new name if the plan was confirmed. */
+  /** Gets the new name if a key was written. */
   onClose: (written?: string) => void;
 }): JSX.Element {
   const [name, setName] = useState(from);
@@ -72,7 +76,7 @@ function Transfer({
       subject={from}
       verb={verb}
       preview={isSubmitted ? preview : undefined}
-      onClose={(hasRun) => onClose(hasRun ? to : undefined)}
+      onClose={(hasWritten) => onClose(hasWritten ? to : undefined)}
     >
       <form class="inline" onSubmit={submit}>
         <Field label="New name" value={name} set={type} />
@@ -96,17 +100,30 @@ export function Upload({ onClose }: { onClose: () => void }): JSX.Element {
   const [overwrite, setOverwrite] = useState(false);
   const { file, problem } = chosen;
   const preview = useCall("upload", file === undefined ? null : { file, overwrite });
+  const source = useRef<File>(null);
   const choose = async (input: HTMLInputElement): Promise<void> => {
     const picked = input.files?.[0];
+    if (!picked) return;
+    // Chromium reports no change if the input already has the chosen path.
+    input.value = "";
+    source.current = picked;
     setChosen({});
-    const result = picked && (await read(picked));
+    const result = await read(picked);
     // A small file can overtake a large one that was chosen before it.
-    if (result && picked === input.files?.[0]) setChosen(result);
+    if (picked === source.current) setChosen(result);
+  };
+  // Browsers either refuse to read a file that has changed, or return its new contents.
+  const isUnchanged = async (): Promise<boolean> => {
+    if (source.current && (await read(source.current)).file === file) return true;
+    setChosen({ problem: CHANGED });
+    return false;
   };
   return (
     <PlanDialog
       title="Upload keys"
+      subject={source.current?.name}
       verb="Write"
+      verify={isUnchanged}
       preview={file === undefined ? undefined : preview}
       onClose={onClose}
     >

@@ -1,12 +1,12 @@
 // The tree of keys. Each open folder loads its entries page by page.
 import type { JSX } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
-import type { Entry } from "../../api";
+import type { Calls, Entry } from "../../api";
 import { count, relative, whole } from "../../lib/format";
 import { type Pages, useCall, usePages } from "../../lib/hooks";
 import { link, type Params } from "../../lib/route";
 import { Badge, Empty, Icon, Prose } from "../../parts/basics";
-import { Await } from "../../parts/notice";
+import { Await, ReadAt } from "../../parts/notice";
 import { Matches } from "./matches";
 import { momentOf, sameTree } from "./moment";
 
@@ -26,9 +26,11 @@ interface LevelProps {
   level: number;
 }
 
+const following = ({ next }: Calls["keys"][1]): { from: string } | null => (next ? { from: next } : null);
+
 export function Tree(tree: TreeProps): JSX.Element {
   const moment = momentOf(tree.params);
-  const pages = usePages("keys", { prefix: tree.root, ...moment }, tree.epoch);
+  const pages = usePages("keys", { prefix: tree.root, ...moment }, following, tree.epoch);
   const [hasFocus, setFocus] = useState(false);
   return (
     <Await loaded={pages}>
@@ -47,15 +49,19 @@ export function Tree(tree: TreeProps): JSX.Element {
             >
               <Level tree={tree} prefix={tree.root} level={1} pages={pages} />
             </div>
-            <p class="foot" role="status">
-              {count(first.total, "key")}
-              {moment.revision > 0 && ` at revision ${moment.revision}`}
+            <p class="foot">
+              <span role="status">
+                {count(first.total, "key")}
+                {moment.revision > 0 && ` at revision ${moment.revision}`}
+              </span>
+              . <ReadAt {...pages} />
             </p>
           </>
         ) : (
           <>
             <Empty>
               {tree.root ? "No key starts with this prefix." : "There are no keys."}
+              <ReadAt {...pages} />
               <a href={link("keys", { prefix: tree.root, tab: "earlier" })}>Look for deleted keys</a>
               {/[^/]$/.test(tree.root) && (
                 <a href={link("keys", { key: tree.root, tab: "history" })}>
@@ -135,12 +141,12 @@ function Level({ pages, ...place }: LevelProps & { pages: Pages<"keys"> }): JSX.
   );
   // The server ends a page early if the cluster is slow.
   useLayoutEffect(() => {
-    if (from && !problem && entries.length < ENTRIES_MIN) pages.more({ prefix, from, ...moment });
+    if (from && !problem && entries.length < ENTRIES_MIN) pages.more();
   });
   const more = (event: MouseEvent): void => {
     // The new rows follow the focused one.
     ((event.currentTarget as HTMLElement).previousElementSibling as HTMLElement | null)?.focus();
-    if (from) pages.more({ prefix, from, ...moment });
+    pages.more();
   };
   return (
     <>
@@ -184,7 +190,12 @@ function Row({
   const isSelected = entry.key === (isFolder ? folder : key);
   const inside = isFolder && !isSelected && (key ?? folder)?.startsWith(entry.key) && (key ?? folder);
   const [isOpen, setOpen] = useState(isFolder && (isAlone || isSelected));
-  const pages = usePages("keys", isOpen ? { prefix: entry.key, ...momentOf(tree.params) } : null, tree.epoch);
+  const pages = usePages(
+    "keys",
+    isOpen ? { prefix: entry.key, ...momentOf(tree.params) } : null,
+    following,
+    tree.epoch,
+  );
   const ref = useRef<HTMLAnchorElement>(null);
   useLayoutEffect(() => {
     if (inside) setOpen(true);

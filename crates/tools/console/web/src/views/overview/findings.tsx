@@ -7,7 +7,7 @@ import { useCall } from "../../lib/hooks";
 import { Badge, Card, Prose } from "../../parts/basics";
 import { Await } from "../../parts/notice";
 
-export function Findings({ findings }: { findings: Finding[] }): JSX.Element {
+export function Findings({ findings, isStale }: { findings: Finding[]; isStale: boolean }): JSX.Element {
   const [comparisons, setComparisons] = useState(0);
   const compare = (
     <button
@@ -19,7 +19,10 @@ export function Findings({ findings }: { findings: Finding[] }): JSX.Element {
   );
   return (
     <Card title="Findings" tools={compare}>
-      <List findings={findings} otherwise="No problems found." />
+      <List
+        findings={isStale ? [] : findings}
+        otherwise={isStale ? "Waiting for a new diagnosis…" : "No problems found."}
+      />
       {comparisons > 0 && <Comparison key={comparisons} />}
     </Card>
   );

@@ -23,8 +23,8 @@ export function Overview({ session }: ViewProps): JSX.Element {
           <Snapshot state={state} />
         ) : (
           <>
-            <Summary {...state} />
-            <Findings findings={state.findings} />
+            <Summary {...state} isStale={loaded.isStale} />
+            <Findings findings={state.findings} isStale={loaded.isStale || state.areFindingsStale} />
             <Members members={state.members} />
             <Plots {...state} />
           </>
@@ -34,21 +34,35 @@ export function Overview({ session }: ViewProps): JSX.Element {
   );
 }
 
-function Summary({ age, members, findings, backup }: ClusterState): JSX.Element {
+function health({ age, members, findings, areFindingsStale }: ClusterState): [string, Tone] {
+  const worst = areFindingsStale ? undefined : (findings[0]?.severity ?? "note");
+  if (worst === "critical") return ["Needs attention", worst];
+  if (worst === "warning") return ["Has warnings", worst];
+  if (members.some(({ status }) => !status)) return ["Needs attention", "critical"];
+  const hasLeader = members.some(({ status }) => status?.role === "leader");
+  return worst && hasLeader && age <= SAMPLE_AGE_MAX_S ? ["Healthy", "good"] : ["Unknown", "plain"];
+}
+
+function Summary({ isStale, ...state }: ClusterState & { isStale?: boolean }): JSX.Element {
+  if (isStale) {
+    return (
+      <dl class="stats">
+        <Stat label="Cluster" value="Unknown" tone="plain">
+          <Prose text="`etcdctl status` asks the members directly" />
+        </Stat>
+      </dl>
+    );
+  }
+
+  const { age, members, backup } = state;
   const up = members.flatMap(({ name, status }) => (status ? [{ name, ...status }] : []));
   // A leader that is cut off does not know that the others have a new one.
   const [leader] = up.filter(({ role }) => role === "leader").sort((a, b) => b.term - a.term);
   const [largest] = up.toSorted((a, b) => b.size - a.size);
-  const worst = findings[0]?.severity ?? "note";
-  const isUnknown = worst === "note" && (age > SAMPLE_AGE_MAX_S || !leader);
-  const health = { critical: "Needs attention", warning: "Has warnings", note: "Healthy" }[worst];
+  const [verdict, tone] = health(state);
   return (
     <dl class="stats">
-      <Stat
-        label="Cluster"
-        value={isUnknown ? "Unknown" : health}
-        tone={isUnknown ? "plain" : worst === "note" ? "good" : worst}
-      >
+      <Stat label="Cluster" value={verdict} tone={tone}>
         {up.length} of {count(members.length, "member")} responding
         {age > SAMPLE_AGE_MAX_S && ` ${duration(age)} ago`}
       </Stat>
