@@ -52,7 +52,6 @@ const READS: &[(&str, &[&str])] = &[
     ("lock name true", TEXT),
     ("move-leader {member}", TEXT),
     ("snapshot save {dir}/snapshot", TEXT),
-    ("defrag", TEXT),
     ("version", TEXT),
 ];
 
@@ -83,7 +82,15 @@ const CHANGES: &[&str] = &[
     "member update {new} --peer-urls=http://127.0.0.1:2",
     "member remove {new}",
     "compaction {revision} --physical",
-    "del /r/ --prefix",
+    "snapshot save {dir}/compacted",
+];
+
+/// Commands that run last, and once. Only the first defragmentation after the compaction has free pages to give back.
+const CLEAN_UPS: &[(&str, &str)] = &[
+    ("etcdutl", "snapshot restore {dir}/compacted --data-dir={dir}/restored"),
+    ("etcdutl", "defrag --data-dir={dir}/restored"),
+    ("etcdctl", "defrag"),
+    ("etcdctl", "del /r/ --prefix"),
 ];
 
 /// Commands of `etcdutl` that can be repeated. The restore removes its directory first.
@@ -91,7 +98,6 @@ const OFFLINE: &[(&str, &[&str])] = &[
     ("snapshot status {dir}/snapshot", OF_TABLES),
     ("snapshot restore {dir}/snapshot --data-dir={dir}/restored", TEXT),
     ("hashkv {dir}/restored/member/snap/db", OF_TABLES),
-    ("defrag --data-dir={dir}/restored", TEXT),
     ("migrate --data-dir={dir}/restored --target-version=3.7", TEXT),
     ("version", TEXT),
 ];
@@ -117,7 +123,8 @@ pub fn commands(env: &mut Env<'_>, keys: u64) -> Result<Vec<Figure>> {
             formats.iter().map(move |format| (tool, *line, *format, RUNS_MAX))
         })
     };
-    let once = CHANGES.iter().map(|line| ("etcdctl", *line, "simple", 1));
+    let once = CHANGES.iter().map(|line| ("etcdctl", *line)).chain(CLEAN_UPS.iter().copied());
+    let once = once.map(|(tool, line)| (tool, line, "simple", 1));
     let mut figures = Vec::new();
     for (tool, line, format, runs) in
         repeated("etcdctl", READS).chain(repeated("etcdutl", OFFLINE)).chain(once)

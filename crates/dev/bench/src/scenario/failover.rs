@@ -3,6 +3,7 @@
 //! The probes do not wait for each other. A put that a follower has forwarded to the dead leader may be stuck until its
 //! timeout, and would hide that the cluster accepts writes again.
 use std::collections::HashMap;
+use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use benchmark::load::histogram;
@@ -71,21 +72,24 @@ type Fault = fn(&mut Member) -> Result<()>;
 /// Returns the outages of `rounds` faults, and the number of acknowledged writes.
 fn fail_over(env: &mut Env<'_>, prefix: &str, rounds: u64, fault: Fault) -> Result<(Histogram<u64>, usize)> {
     let (mut outages, mut acknowledged, mut random) = (histogram()?, Acknowledged::new(), Rng::with_seed(1));
+    let (at_leader, acknowledged_by_leaders) = mpsc::channel();
     for round in 0..env.options.scaled(rounds) {
         cluster::find_leader(env)?;
         let mut probes = Probes::open(&env.followers, format!("{prefix}{round}/probe/"))?;
         let (leader, keys) = (Client::connect(env.member.port, 1, true)?, format!("{prefix}{round}/leader/"));
-        let writer = std::thread::spawn(move || put_until_error(leader, &keys));
+        // Nobody waits for this thread, because its last put to a lost leader may only end with a timeout.
+        let at_leader = at_leader.clone();
+        std::thread::spawn(move || put_until_error(leader, &keys, &at_leader));
         let outage =
             probes.measure_outage(&mut env.member, fault, Duration::from_millis(random.u64(LOAD_MS)))?;
         outages.saturating_record(outage.as_nanos() as u64);
         env.member.kill()?;
         acknowledged.extend(probes.acknowledged);
-        acknowledged.extend(writer.join().map_err(|_| "the writing thread failed")?);
         env.member.restart()?;
         // The health check includes a linearizable read, so a healthy member has caught up.
         env.member.wait_healthy()?;
     }
+    acknowledged.extend(acknowledged_by_leaders.try_iter());
     for member in env.members() {
         verify(&acknowledged, &stored(member)?)?;
     }
@@ -103,12 +107,12 @@ fn revision(response: &[u8]) -> Result<i64> {
 }
 
 /// Puts without a pause, so that the leader acknowledges a write just before it is killed.
-fn put_until_error(mut client: Client, prefix: &str) -> Acknowledged {
+fn put_until_error(mut client: Client, prefix: &str, acknowledged: &mpsc::Sender<(Bytes, i64)>) {
     let acknowledge = |put: PutRequest| {
         let response = client.unary(request::PUT, &put).ok()?;
-        Some((put.key, revision(&response).ok()?))
+        acknowledged.send((put.key, revision(&response).ok()?)).ok()
     };
-    (0..).map(|number| put(prefix, number)).map_while(acknowledge).collect()
+    (0..).map(|number| put(prefix, number)).try_for_each(acknowledge);
 }
 
 /// Puts that are sent to the followers in turn, at a fixed interval.
