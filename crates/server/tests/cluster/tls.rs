@@ -333,7 +333,7 @@ fn peer_certificate_that_is_only_for_servers_is_the_cause_of_the_wait() {
     }
     (0..3).for_each(|at| cluster.spawn(at));
 
-    let status = || run(&etcdctl(), &["--endpoints", &cluster.endpoints().join(","), "status"], "");
+    let status = || run(etcdctl(), &["--endpoints", &cluster.endpoints().join(","), "status"], "");
     eventually("the cause is named", || text(status()).contains("refuses the certificate of"));
     let output = status();
     assert_eq!(output.code, Some(1));

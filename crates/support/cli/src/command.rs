@@ -255,7 +255,7 @@ mod tests {
             Ok((path, rest)) => {
                 format!("{} | {}", full_name(&path), String::from_utf8_lossy(&rest.join(&b" "[..])))
             }
-            Err(error) => format!("{}\n{}", error.invalid.to_string(), error.hint),
+            Err(error) => format!("{}\n{}", error.invalid, error.hint),
         }
     }
 
