@@ -117,5 +117,5 @@ fn restore_that_is_canceled_at_any_event_leaves_nothing_and_can_be_repeated() {
     let tx = Reader::open(&OsDisk, &dir.join("new/data/member/snap/db")).unwrap().read();
     let id = format!("{:x}", options.local_member().unwrap().id);
     assert!(tx.get(Bucket::Members, id.as_bytes()).unwrap().is_some());
-    assert!(matches!(restore(&options, &mut |_| (), &Cancel::default()), Err(Error::Target(_))));
+    assert!(matches!(restore(&options, &mut |_| (), &Cancel::default()), Err(Error::NotEmpty(_))));
 }

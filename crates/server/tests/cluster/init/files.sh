@@ -13,7 +13,7 @@ grep -x 'listen-metrics-urls: http://127.0.0.1:2381' cluster/m2/etcd.conf.yml
 fails grep 127.0.0.1 cluster/m3/etcd.conf.yml
 fails grep -r root-password cluster
 (. cluster/admin/env; [ "$ETCDUTL_BACKUP_URL" = 's3://bucket/a b' ] && cmp "$ETCDUTL_BACKUP_KEY_FILE" cluster/m1/backup.key)
-fails grep ETCDUTL cluster/clients/plain/env
+(. cluster/admin/env; . cluster/clients/plain/env; [ -z "${ETCDUTL_BACKUP_URL-}${ETCDUTL_BACKUP_KEY_FILE-}" ])
 
 # A later run neither extends the permission nor turns authentication on.
 sed -i 's/^# bootstrap-until: .*/# bootstrap-until: 2020-01-01/' cluster/m2/members
