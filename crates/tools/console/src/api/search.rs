@@ -47,7 +47,7 @@ pub async fn find(
     (state, Request { text, in_values, .. }): (State, Request),
     output: &Output,
 ) -> Result<()> {
-    let finder = Finder::new(&lowercase(&text.0)).into_owned();
+    let finder = finder_of(&text.0);
     // A backup has no permissions, so the cluster decides even for a user whose name is unknown.
     if let Source::Cluster(cluster @ Cluster { user: None, .. }) = source {
         cluster.check_readable(client::range::prefix(b"")).await?;
@@ -79,12 +79,20 @@ pub async fn find(
     Ok(())
 }
 
-fn contains(bytes: &[u8], finder: &Finder<'_>) -> bool {
-    finder.find(&lowercase(bytes)).is_some()
+fn finder_of(pattern: &[u8]) -> Finder<'static> {
+    Finder::new(&lowercase(pattern, pattern)).into_owned()
 }
 
-/// Bytes that are not UTF-8 stay as they are.
-fn lowercase(bytes: &[u8]) -> Vec<u8> {
+fn contains(bytes: &[u8], finder: &Finder<'_>) -> bool {
+    finder.find(&lowercase(bytes, finder.needle())).is_some()
+}
+
+/// Bytes that are not UTF-8 stay as they are. A `pattern` with such bytes may mean a part of a character, so then only
+/// ASCII letters change.
+fn lowercase(bytes: &[u8], pattern: &[u8]) -> Vec<u8> {
+    if bytes.is_ascii() || str::from_utf8(pattern).is_err() {
+        return bytes.to_ascii_lowercase();
+    }
     let mut lower = Vec::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         // The lower case of a sigma depends on its place in the word, which a part of the word does not show.
@@ -112,5 +120,18 @@ fn value_contains(kv: &KeyValue, finder: &Finder<'_>) -> bool {
             let is_in = |form: Option<String>| form.is_some_and(|form| contains(form.as_bytes(), finder));
             is_in_bytes || is_in(yaml_form(&kv.value, &decoded)) || is_in(json_form(&kv.value, &decoded))
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_is_found_in_any_case_and_bytes_as_they_are() {
+        let finds = |pattern: &[u8], bytes: &[u8]| contains(bytes, &finder_of(pattern));
+        assert!(finds("ärGer".as_bytes(), "Ärger".as_bytes()));
+        assert!(finds(b"\x00\xd0", b"\x00\xd0\xa0"));
+        assert!(!finds(b"\xa4", "Ä".as_bytes()));
     }
 }

@@ -54,9 +54,11 @@ export function History({ name: key, epoch, latest, hasBackup, ...viewer }: Prop
   const stored = pages.data?.flatMap((page) => page.versions) ?? [];
   const listed = stored[0]?.version ? stored[0].revision : 0;
   const isOutdated = pages.data !== undefined && latest.data !== undefined && latest.data !== listed;
+  // A further page may need a search of the whole history, which only a click may start.
+  const hasOnePage = pages.data?.length === 1;
   useEffect(() => {
-    if (isOutdated) reload();
-  }, [isOutdated, latest.data, reload]);
+    if (isOutdated && hasOnePage) reload();
+  }, [isOutdated, hasOnePage, latest.data, reload]);
   const logged = useCall("versions", hasBackup ? { key } : null, { epoch });
   const versions = merge(stored, logged.data ?? []);
   const last = pages.data?.at(-1);

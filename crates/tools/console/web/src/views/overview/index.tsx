@@ -24,7 +24,7 @@ export function Overview({ session }: ViewProps): JSX.Element {
         ) : (
           <>
             <Summary {...state} isStale={loaded.isStale} />
-            <Findings findings={state.findings} isStale={loaded.isStale || state.areFindingsStale} />
+            <Findings findings={state.findings} isStale={loaded.isStale || areFindingsDoubtful(state)} />
             <Members members={state.members} />
             <Plots {...state} />
           </>
@@ -32,6 +32,11 @@ export function Overview({ session }: ViewProps): JSX.Element {
       }
     </Await>
   );
+}
+
+/** A sample takes long during an outage. Its findings then still hold, but the lack of any proves nothing. */
+function areFindingsDoubtful({ age, findings, areFindingsStale }: ClusterState): boolean {
+  return areFindingsStale || (findings.length === 0 && age > SAMPLE_AGE_MAX_S);
 }
 
 function health({ age, members, findings, areFindingsStale }: ClusterState): [string, Tone] {
