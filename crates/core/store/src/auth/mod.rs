@@ -36,13 +36,18 @@ impl Identity<'_> {
 }
 
 /// A user with its effective permissions.
-#[derive(Debug)]
 pub struct User {
     /// The stored record.
     pub record: authpb::User,
     roles: Vec<Arc<authpb::Role>>,
     /// Computed at the first check, so that a series of grants does not compute it for each.
     permissions: OnceLock<UserPermissions>,
+}
+
+impl std::fmt::Debug for User {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("User").field("record", &self.record).field("permissions", self.permissions()).finish()
+    }
 }
 
 impl PartialEq for User {

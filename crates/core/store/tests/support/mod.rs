@@ -134,7 +134,12 @@ pub fn visible_state(store: &Store) -> String {
     let hash = is_above_compaction.then(|| reader.kv().hash_kv(reader.revision()).unwrap().hash);
     format!(
         "{:?}\n{:?}\n{:?}\n{:?}\n{} {} {:?}",
-        reader.auth(),
+        {
+            // The shape of a map depends on the order of its changes.
+            let auth = reader.auth();
+            let (users, roles) = (Vec::from_iter(&auth.users), Vec::from_iter(&auth.roles));
+            format!("{} {} {users:?} {roles:?}", auth.enabled, auth.revision)
+        },
         reader.members(),
         reader.alarms(),
         leases,
