@@ -501,6 +501,7 @@ tests:
             exp_annotations:
               summary: "etcd-a: TLS handshakes with a client keep failing."
               description: Run `etcdctl clients` for the address and the error. After a change of the CA, restart kube-apiserver.
+      - {alertname: EtcdHandshakesFailing, eval_time: 9m, exp_alerts: []}
 
   - name: new failures of the audit log are reported, old ones are not
     interval: 1m
