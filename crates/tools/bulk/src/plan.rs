@@ -169,7 +169,7 @@ pub struct Step {
     /// Why that is not done.
     pub skip: Option<Skip>,
     /// The write requires this revision of the key, which is 0 for a missing key.
-    pub(crate) mod_revision: i64,
+    pub mod_revision: i64,
     pub(crate) lease: i64,
     /// Whether the present object is another one with the same name.
     pub(crate) replaces: bool,
@@ -219,6 +219,11 @@ impl Plan {
     /// Returns the steps that are not skipped.
     pub fn writes(&self) -> impl Iterator<Item = &Step> {
         self.steps.iter().filter(|step| step.skip.is_none())
+    }
+
+    /// Returns the value that a step writes.
+    pub fn value(&self, step: &Step) -> Result<Vec<u8>> {
+        self.spool.get(step.past)
     }
 
     /// Adds a key that exists in at least one of the states. `is_later` says that others have changed it.

@@ -50,6 +50,11 @@ impl Transfer {
         if self.is_folder { range::prefix(name) } else { (name.clone(), Bytes::new()) }
     }
 
+    /// Returns the key that is copied to `destination`.
+    pub fn source(&self, destination: &[u8]) -> Bytes {
+        [&self.from, &destination[self.to.len()..]].concat().into()
+    }
+
     fn destination(&self, key: &[u8]) -> Bytes {
         [&self.to, &key[self.from.len()..]].concat().into()
     }

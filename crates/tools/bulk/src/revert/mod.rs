@@ -4,3 +4,5 @@
 mod compare;
 pub mod history;
 pub(crate) mod preview;
+
+pub use self::preview::{SECRET_NOTE, short_difference};

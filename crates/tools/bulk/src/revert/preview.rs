@@ -13,6 +13,8 @@ const DIFFERENCE_LINES_MAX: usize = 40;
 const EXCERPT_BYTES_MAX: usize = 60;
 /// After this time, a difference may be longer than necessary.
 const DIFFERENCE_TIMEOUT: Duration = Duration::from_millis(200);
+/// Stands in the place of a difference.
+pub const SECRET_NOTE: &str = "The value may be a Secret, and is not shown.";
 
 impl Plan {
     /// Describes what would be done, with at most `limit` keys in each list.
@@ -29,13 +31,7 @@ impl Plan {
             lines.push(format!("{verb} {}:", count_keys(steps.len())));
             for step in steps.iter().take(limit) {
                 lines.push(format!("  {}  ({})", printable_line(&step.key), self.summary(step)?));
-                let difference = self.difference(step)?;
-                let shown = limit.max(DIFFERENCE_LINES_MAX);
-                lines.extend(difference.iter().take(shown).map(|line| format!("    {line}")));
-                lines.extend(
-                    (difference.len() > shown)
-                        .then(|| format!("    and {} more lines", difference.len() - shown)),
-                );
+                lines.extend(indented(&self.difference(step)?, limit.max(DIFFERENCE_LINES_MAX)));
             }
             if steps.len() > limit {
                 lines.push(format!("  and {} more{}", steps.len() - limit, self.resources(&steps[limit..])));
@@ -75,25 +71,10 @@ impl Plan {
             return Ok(vec!["The key had no lease.".into()]);
         }
         if is_secret(step, &present) || is_secret(step, &past) {
-            return Ok(vec!["The value may be a Secret, and is not shown.".into()]);
+            return Ok(vec![SECRET_NOTE.into()]);
         }
-        let (mut old, mut new) = (readable(&present), readable(&past));
-        if old == new {
-            if step.object.as_ref().is_some_and(|object| !object.is_too_complex()) {
-                return Ok(vec![
-                    "The values are encrypted, or differ only in managed fields or encoding.".into(),
-                ]);
-            }
-            // Parsing JSON drops white space and rounds long numbers.
-            (old, new) = (wrap(&golang::quote(present)), wrap(&golang::quote(past)));
-        }
-        let diff = TextDiff::configure().timeout(DIFFERENCE_TIMEOUT).diff_lines(old.as_str(), new.as_str());
-        let text = diff.unified_diff().context_radius(2).to_string();
-        Ok(text
-            .lines()
-            .skip(1)
-            .map(|line| if line.starts_with('@') { "...".into() } else { line.into() })
-            .collect())
+        let is_object = step.object.as_ref().is_some_and(|object| !object.is_too_complex());
+        Ok(value_difference(&present, &past, is_object))
     }
 
     /// Returns the kind or the start of a value, its size and its lease.
@@ -123,6 +104,30 @@ impl Plan {
         );
         if parts.is_empty() { String::new() } else { format!(": {}", parts.join(", ")) }
     }
+}
+
+/// Returns the start of a unified diff, indented for a list of keys. The caller must withhold Secrets.
+pub fn short_difference(present: &[u8], new: &[u8]) -> Vec<String> {
+    indented(&value_difference(present, new, false), DIFFERENCE_LINES_MAX)
+}
+
+fn value_difference(present: &[u8], written: &[u8], is_object: bool) -> Vec<String> {
+    let (mut old, mut new) = (readable(present), readable(written));
+    if old == new {
+        if is_object {
+            return vec!["The values are encrypted, or differ only in managed fields or encoding.".into()];
+        }
+        // Parsing JSON drops white space and rounds long numbers.
+        (old, new) = (wrap(&golang::quote(present)), wrap(&golang::quote(written)));
+    }
+    let diff = TextDiff::configure().timeout(DIFFERENCE_TIMEOUT).diff_lines(old.as_str(), new.as_str());
+    let text = diff.unified_diff().context_radius(2).to_string();
+    text.lines().skip(1).map(|line| if line.starts_with('@') { "...".into() } else { line.into() }).collect()
+}
+
+fn indented(difference: &[String], limit: usize) -> Vec<String> {
+    let rest = (difference.len() > limit).then(|| format!("    and {} more lines", difference.len() - limit));
+    difference.iter().take(limit).map(|line| format!("    {line}")).chain(rest).collect()
 }
 
 /// Lists the skipped ones of some steps by reason.

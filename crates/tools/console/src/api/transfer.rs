@@ -2,17 +2,27 @@
 use std::collections::BTreeMap;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use bulk::{Action, Dump, DumpError, DumpOptions, Outcome, Plan, Skip, Step, Transfer, count_keys};
+use bulk::revert::{SECRET_NOTE, short_difference};
+use bulk::{Action, Dump, DumpError, DumpOptions, Outcome, Plan, Skip, State, Step, Transfer, count_keys};
+use bytes::Bytes;
 use http::StatusCode;
+use proto::mvccpb::KeyValue;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::plans::{LISTED_KEYS_MAX, Plans, Work};
+use super::value::is_secret;
 use crate::key::Key;
 use crate::objects;
 use crate::past::Past;
 use crate::problem::{Problem, Result};
 use crate::source::{Cluster, Source, blocking};
+
+/// Overwritten keys whose values a preview shows.
+const DIFFERENCES_MAX: usize = 20;
+
+/// The lines that a preview shows below each key.
+type Differences = BTreeMap<Bytes, Vec<String>>;
 
 #[derive(Deserialize)]
 pub struct Upload {
@@ -56,14 +66,13 @@ pub async fn copy_or_rename(source: &Source, past: &Past, plans: &Plans, request
     let transfer = Transfer { from, to, is_folder, is_rename, overwrite };
     let mut plan = Plan::transfer(&cluster.client, &transfer, past.registry.clone()).await?;
 
-    let source_of = |step: &Step| [&transfer.from, &step.key[transfer.to.len()..]].concat();
     let is_object = |key: &[u8]| past.registry.place(key).is_some();
     if let Some(step) = plan.writes().find(|step| is_object(&step.key))
-        && let Some(kv) = source.get(&source_of(step).into(), 0).await?
+        && let Some(kv) = source.get(&transfer.source(&step.key), 0).await?
     {
         objects::check_put(source, &step.key, &kv.value).await?;
     }
-    if plan.writes().any(|step| is_object(&step.key) || is_rename && is_object(&source_of(step))) {
+    if plan.writes().any(|step| is_object(&step.key) || is_rename && is_object(&transfer.source(&step.key))) {
         plan.warnings.push("an object of Kubernetes has its name in its value too, so prefer kubectl".into());
     }
     preview(cluster, plans, plan, Some(&transfer)).await
@@ -81,7 +90,7 @@ async fn preview(
     }
     plan.preview_room(&cluster.client).await?;
 
-    let mut lines = lists(plan.steps.iter());
+    let mut lines = lists(plan.steps.iter(), &differences(cluster, &plan, transfer).await?);
     let writes = plan.writes().count();
     let rename = transfer.filter(|transfer| transfer.is_rename);
     if let Some(rename) = rename.filter(|_| writes > 0) {
@@ -100,13 +109,50 @@ async fn preview(
     Ok(json!({"plan": plans.keep(Work { plan, report, vacated }), "lines": lines, "writes": writes}))
 }
 
+/// Compares the first keys that a plan overwrites with their present values, which it reads as the user.
+async fn differences(cluster: &Cluster, plan: &Plan, transfer: Option<&Transfer>) -> Result<Differences> {
+    let state = State::of_cluster(&cluster.client);
+    let mut overwrites = plan.writes().filter(|step| step.action == Action::Change);
+    let mut differences = Differences::new();
+    for step in overwrites.by_ref().take(DIFFERENCES_MAX) {
+        let lines = match state.get(&step.key).await? {
+            Some(present) if present.mod_revision == step.mod_revision => {
+                // The old name can be the only sign of a Secret.
+                let key = transfer.map_or(step.key.clone(), |transfer| transfer.source(&step.key));
+                let new = KeyValue { key, value: plan.value(step)?.into(), ..KeyValue::default() };
+                blocking(move || Ok(difference(&present, &new))).await?
+            }
+            _ => note("The key has just changed, and will be skipped."),
+        };
+        differences.insert(step.key.clone(), lines);
+    }
+    if let Some(step) = overwrites.next() {
+        differences.insert(step.key.clone(), note("The values of this key and the next ones are not shown."));
+    }
+    Ok(differences)
+}
+
+fn difference(present: &KeyValue, new: &KeyValue) -> Vec<String> {
+    if present.value == new.value {
+        return note("The value stays the same.");
+    }
+    if [present, new].iter().any(|kv| is_secret(kv, &kubernetes::decode(&kv.value))) {
+        return note(SECRET_NOTE);
+    }
+    short_difference(&present.value, &new.value)
+}
+
+fn note(text: &str) -> Vec<String> {
+    vec![format!("    {text}")]
+}
+
 fn report(plan: &Plan, outcome: &Outcome, _: &Cluster) -> Vec<String> {
-    let skipped = lists(outcome.skipped.iter().map(|at| &plan.steps[*at]));
+    let skipped = lists(outcome.skipped.iter().map(|at| &plan.steps[*at]), &Differences::new());
     [format!("Wrote {}.", count_keys(outcome.written))].into_iter().chain(skipped).collect()
 }
 
 /// Lists keys by what happens to them.
-fn lists<'a>(steps: impl Iterator<Item = &'a Step>) -> Vec<String> {
+fn lists<'a>(steps: impl Iterator<Item = &'a Step>, differences: &Differences) -> Vec<String> {
     let mut groups = BTreeMap::<(&str, Option<Skip>), Vec<&Step>>::new();
     for step in steps {
         let verb = match (step.skip, step.action) {
@@ -121,7 +167,10 @@ fn lists<'a>(steps: impl Iterator<Item = &'a Step>) -> Vec<String> {
     for ((verb, skip), steps) in groups {
         let reason = skip.map(|skip| format!(" ({})", explanation(skip))).unwrap_or_default();
         lines.push(format!("{verb} {}{reason}:", count_keys(steps.len())));
-        lines.extend(steps.iter().take(LISTED_KEYS_MAX).map(|step| format!("  {}", Key(step.key.clone()))));
+        for step in steps.iter().take(LISTED_KEYS_MAX) {
+            lines.push(format!("  {}", Key(step.key.clone())));
+            lines.extend(differences.get(&step.key).into_iter().flatten().cloned());
+        }
         if steps.len() > LISTED_KEYS_MAX {
             lines.push(format!("  and {} more", steps.len() - LISTED_KEYS_MAX));
         }

@@ -1,5 +1,7 @@
 // What a restricted user sees, and how root changes access.
 import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { setTimeout as sleep } from "node:timers/promises";
 import {
   CLUSTER,
   ctl,
@@ -106,41 +108,49 @@ scenario("root manages users, roles and leases, and sees each command", async (t
   assert.equal(stored("/leased"), "");
 });
 
-scenario("a mistyped or long password is explained, and can be typed again", async (tab) => {
+async function submitPasswords(tab, ...passwords) {
+  for (const [at, label] of ["Password", "Password again"].entries()) {
+    const field = tab.find("dialog").getByLabel(label, { exact: true });
+    await field.selectText();
+    await field.pressSequentially(passwords[at]);
+  }
+  await tab.confirm("Review");
+}
+
+scenario("a long password is explained", async (tab) => {
   await tab.open("access", ADMIN);
   await tab.click("button", "Add user");
   await tab.find("textbox", "Name").fill("carl");
-  const submit = async (...passwords) => {
-    for (const [at, label] of ["Password", "Password again"].entries()) {
-      const field = tab.find("dialog").getByLabel(label, { exact: true });
-      await field.selectText();
-      await field.pressSequentially(passwords[at]);
-    }
-    await tab.confirm("Review");
-  };
-  await submit("x".repeat(73), "x".repeat(73));
+  await submitPasswords(tab, "x".repeat(73), "x".repeat(73));
   await tab.shows("The password has more than 72 bytes");
-  await submit("secret", "secert");
+});
+
+scenario("a mistyped password is explained, and can be typed again", async (tab) => {
+  await tab.open("access", ADMIN);
+  await tab.click("button", "Add user");
+  await tab.find("textbox", "Name").fill("carl");
+  await submitPasswords(tab, "secret", "secert");
   await tab.shows("The passwords differ");
-  await submit("secret", "secret");
+  await submitPasswords(tab, "secret", "secret");
+  await tab.shows("user add carl");
   await tab.confirm("Add user");
   await tab.lists("dialog", []);
   assert.match(ctl("--user=carl:secret", "user", "get", "carl"), /carl/);
 });
 
-scenario("a wide change of access says whom it affects", async (tab) => {
-  ctlAll("user add dora:pw", "role add wide", "user grant-role dora wide");
-  await tab.open("access", ADMIN);
-  for (const [button, fields, warning] of [
-    ["Grant role to dora", { Role: "root" }, "This lets dora read and write all keys"],
-    ["Grant prefix to wide", { Permission: "write" }, "the users of this role write all keys: dora."],
-    ["Delete role wide", {}, "These users lose the permissions of this role: dora."],
-  ]) {
+for (const [button, fields, warning] of [
+  ["Grant role to dora", { Role: "root" }, "This lets dora read and write all keys"],
+  ["Grant prefix to wide", { Permission: "write" }, "the users of this role write all keys: dora."],
+  ["Delete role wide", {}, "These users lose the permissions of this role: dora."],
+]) {
+  scenario(`“${button}” says whom it affects`, async (tab) => {
+    ctlAll("user add dora:pw", "role add wide", "user grant-role dora wide");
+    tab.t.after(() => ctlAll("user delete dora", "role delete wide"));
+    await tab.open("access", ADMIN);
     await review(tab, button, fields, "(user|role)");
     await tab.shows(warning);
-    await tab.confirm("Cancel");
-  }
-});
+  });
+}
 
 scenario("a restricted user sees their own folders and actions", async (tab) => {
   ctlAll(
@@ -196,3 +206,25 @@ scenario("a restricted user sees their own folders and actions", async (tab) => 
   put("/apps/web/later", "v");
   await tab.shows("This user has no permission for that.");
 });
+
+// A member ends the watch at its next change, before the console would notice the loss in an idle moment.
+for (const [loss, command, cause] of [
+  ["role", "user revoke-role ivy team", /no permission for that/],
+  ["user", "user delete ivy", /the user may have been deleted/],
+]) {
+  scenario(`a busy live view that loses its ${loss} names the cause`, async (tab) => {
+    if (loss === "role") ctl("user", "add", "ivy:pw");
+    ctl("user", "grant-role", "ivy", "team");
+    await tab.open("keys?folder=/apps/web/", [...CLUSTER, "--user=ivy:pw"]);
+    await tab.shows("Waiting for changes");
+    const put = [settings.etcdctl, ...CLUSTER, "put", "/apps/web/a", "v"];
+    const writer = spawn("sh", ["-c", 'while "$@"; do :; done', "sh", ...put], { stdio: "ignore" });
+    tab.t.after(() => writer.kill());
+    await tab.shows(/\d+ changes/);
+    ctlAll(command);
+    await sleep(1000);
+    writer.kill();
+    await tab.shows(cause);
+    assert.doesNotMatch((await tab.texts("main"))[0], /ended the watch/);
+  });
+}

@@ -68,6 +68,12 @@ async function ending(stream) {
   }
 }
 
+async function logInAs(tab, name, password = "pw") {
+  await tab.find("textbox", "User").fill(name);
+  await tab.page.getByLabel("Password").fill(password);
+  await tab.click("button", "Log in");
+}
+
 const addUser = (name) => ctlAll(`user add ${name}:pw`, `user grant-role ${name} team`);
 
 test("nobody gets in without authentication in the cluster", async (t) => {
@@ -290,14 +296,45 @@ test("all sessions share one sample of the load", async (t) => {
   assert.equal(new Set(samples).size, 1);
 });
 
-scenario("a page keeps nothing of its user when another one logs in", async (tab) => {
-  const logInAs = async (name) => {
-    await tab.find("textbox", "User").fill(name);
-    await tab.page.getByLabel("Password").fill("pw");
-    await tab.click("button", "Log in");
-  };
+scenario("load has a slow writer first, although three sessions poll", async (tab) => {
+  await tab.open("load", SHARED);
+  await logInAs(tab, "root");
+  const url = new URL("/", tab.url).href;
+  const others = [await logIn(url, "root"), await logIn(url, "root")];
+  let rounds = 0;
+  await eventually(async () => {
+    ctl("--user=ann:pw", "put", "/team/slow", "v");
+    await Promise.all([sleep(2000), ...others.map((session) => ask(url, "load", {}, session))]);
+    assert(++rounds > 3, "the polling has not added up yet");
+    // Go etcd does not count clients, so its first row is a prefix.
+    assert.match((await tab.texts("td.wide"))[0], /^(ann@|\/team\/)/);
+  });
+});
+
+scenario("a user who is deleted under a live view learns why it ends", async (tab) => {
+  addUser("gus");
+  await tab.open("keys?folder=/team/", SHARED);
+  await logInAs(tab, "gus");
+  await tab.shows("Waiting for changes");
+  ctl("user", "delete", "gus");
+  put("/team/withheld", "v");
+  await tab.shows(/the user may have been deleted. Log in/);
+  assert.doesNotMatch(await tab.page.content(), /withheld|Try again to continue/);
+});
+
+scenario("a page starts afresh when another user logs in after its session", async (tab) => {
   await tab.open("keys?key=/secret/key", SHARED);
-  await logInAs("root");
+  await logInAs(tab, "root");
+  await tab.find("button", "Edit").waitFor();
+  await tab.page.context().clearCookies();
+  await logInAs(tab, "ann");
+  await tab.shows(/ann @ .*\/team\//);
+  assert.doesNotMatch(tab.page.url() + (await tab.page.content()), /secret|no permission/);
+});
+
+scenario("a page keeps nothing of its user when another one logs in", async (tab) => {
+  await tab.open("keys?key=/secret/key", SHARED);
+  await logInAs(tab, "root");
   await tab.click("button", "Edit");
   await tab.page.locator(".cm-content:focus").waitFor();
   await tab.page.keyboard.type("unsaved ");
@@ -306,22 +343,17 @@ scenario("a page keeps nothing of its user when another one logs in", async (tab
   const body = JSON.stringify({ name: "ann", password: "pw" });
   await tab.page.evaluate((body) => fetch("/api/login", { method: "POST", body }).then(() => {}), body);
   await tab.shows(/(Another user has logged in with this browser|The session has ended). Log in/);
-  await logInAs("ann");
+  await logInAs(tab, "ann");
   await tab.shows(/ann @ .*\/team\//);
   assert.doesNotMatch(tab.page.url() + (await tab.page.content()), /secret|unsaved|no permission/);
 });
 
 scenario("visitors log in as themselves, and keep an edit through a new login", async (tab) => {
-  const logInAs = async (name, password) => {
-    await tab.find("textbox", "User").fill(name);
-    await tab.page.getByLabel("Password").fill(password);
-    await tab.click("button", "Log in");
-  };
   await tab.open("keys?key=/team/key", SHARED);
-  await logInAs("ann", "wrong");
+  await logInAs(tab, "ann", "wrong");
   await tab.shows("The name or the password is wrong");
   await tab.audit();
-  await logInAs("ann", "pw");
+  await logInAs(tab, "ann", "pw");
   await tab.lists(".code", ["v"]);
   await tab.lists("header nav a", ["Keys", "Space", ...leasesTab("--user=ann:pw"), "Access"]);
   await tab.audit();
@@ -334,7 +366,7 @@ scenario("visitors log in as themselves, and keep an edit through a new login", 
   await tab.page.locator(".cm-content:focus").waitFor();
   await tab.page.keyboard.type("my ");
   await tab.page.context().clearCookies();
-  await logInAs("ann", "pw");
+  await logInAs(tab, "ann", "pw");
   await tab.lists("dialog.login", []);
   await tab.confirm("Review");
   await tab.confirm("Write");
@@ -343,7 +375,7 @@ scenario("visitors log in as themselves, and keep an edit through a new login", 
   await tab.go("keys?folder=/team/");
   await tab.shows("Waiting for changes");
   await tab.page.evaluate(() => fetch("/api/logout", { method: "POST" }).then(() => {}));
-  await logInAs("ann", "pw");
+  await logInAs(tab, "ann", "pw");
   put("/team/resumed", "v");
   await tab.lists("td.wide", ["resumed"]);
 
@@ -355,6 +387,6 @@ scenario("visitors log in as themselves, and keep an edit through a new login", 
   await tab.click("button", "Log out");
   await other.getByText("The session has ended").waitFor();
   await other.close();
-  await logInAs("root", "pw");
+  await logInAs(tab, "root", "pw");
   await tab.shows("1 of 1 member responding");
 });

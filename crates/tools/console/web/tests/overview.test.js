@@ -26,7 +26,8 @@ scenario("a lost member is explained, although it is the only endpoint", async (
   await tab.click("link", "Access");
   await sleep(4000);
   process.kill(settings.pids[0], "SIGKILL");
-  await sleep(3000);
+  // A sample that has missed the member must be complete before the page asks again.
+  await sleep(10_000);
   await tab.click("link", "Overview");
   await tab.shows("2 of 3 members");
   assert.doesNotMatch((await tab.texts("main"))[0], /Healthy|No problems found/);

@@ -46,7 +46,7 @@ scenario("an upload shows what it creates and overwrites", async (tab) => {
   await choose(Buffer.from(`\ufeff${file.replaceAll("\n", "\r\n")}`, "utf16le"));
   await tab.shows("1 to create, 0 to overwrite, 1 skipped, 1 unchanged.");
   await tab.click("checkbox", OVERWRITE);
-  await tab.lists(PREVIEW, ["Create 1 key:", "/u/new", "Overwrite 1 key:", "/u/other"]);
+  await tab.lists(PREVIEW, ["Create 1 key:", "/u/new", "Overwrite 1 key:", "/u/other", "-cluster", "+file"]);
   await tab.audit();
   assert.equal(stored("/u/other"), "cluster");
   await tab.confirm("Write 2 keys");
@@ -54,30 +54,102 @@ scenario("an upload shows what it creates and overwrites", async (tab) => {
   assert.equal(ctl("export", "/u/"), file);
 });
 
-scenario("an upload writes the file as it is now", async (tab) => {
-  const [typo, corrected, last] = ["typo", "corrected", "corrected again"].map((value) => {
-    put("/file/key", value);
-    return ctl("export", "/file/");
+/** Returns the files of `etcdctl export` for these values of a key, which then does not exist. */
+function exportsOf(key, values) {
+  const files = values.map((value) => {
+    put(key, value);
+    return ctl("export", key);
   });
-  ctl("del", "/file/key");
+  ctl("del", key);
+  return files;
+}
+
+async function chooseFile(tab, text) {
+  writeFileSync("keys.json", text);
+  await tab.page.getByLabel("File").setInputFiles("keys.json");
+}
+
+scenario("an upload writes a file that was corrected and chosen again", async (tab) => {
+  const [typo, corrected] = exportsOf("/file/key", ["typo", "corrected"]);
   await tab.open("keys?folder=/file/", WRITABLE);
   await tab.click("button", "Upload");
-  const input = tab.page.getByLabel("File");
-  const choose = async (text) => {
-    writeFileSync("keys.json", text);
-    await Promise.all([tab.page.waitForResponse("**/api/upload"), input.setInputFiles("keys.json")]);
-  };
-  await choose(typo);
+  await chooseFile(tab, typo);
+  await tab.shows("1 to create");
+  await chooseFile(tab, corrected);
+  await tab.confirm("Write 1 key");
+  await tab.lists(OUTCOME, ["Wrote 1 key."]);
+  assert.equal(stored("/file/key"), "corrected");
+});
+
+scenario("an upload refuses a file that has changed since the preview", async (tab) => {
+  const [typo, corrected] = exportsOf("/file/key", ["typo", "corrected"]);
+  await tab.open("keys?folder=/file/", WRITABLE);
+  await tab.click("button", "Upload");
+  await chooseFile(tab, typo);
+  await tab.shows("1 to create");
   writeFileSync("keys.json", corrected);
   await tab.confirm("Write 1 key");
   await tab.shows("The file has changed since the preview");
   assert.equal(stored("/file/key"), "");
+});
 
-  await choose(corrected);
-  await choose(last);
+scenario("the dialog of an upload is disabled while the file is read again", async (tab) => {
+  const [file] = exportsOf("/file/key", ["slow"]);
+  await tab.open("keys?folder=/file/", WRITABLE);
+  await tab.click("button", "Upload");
+  await chooseFile(tab, file);
+  await tab.shows("1 to create");
+  await tab.page.evaluate(() => {
+    const read = Blob.prototype.arrayBuffer;
+    const resumed = new Promise((resolve) => (window.resume = resolve));
+    Blob.prototype.arrayBuffer = function () {
+      return resumed.then(() => read.call(this));
+    };
+  });
   await tab.confirm("Write 1 key");
+  await tab.lists("dialog :is(button, input):enabled", []);
+  await tab.page.evaluate(() => window.resume());
   await tab.lists(OUTCOME, ["Wrote 1 key."]);
-  assert.equal(stored("/file/key"), "corrected again");
+});
+
+scenario("the preview of a rename shows the values that change, and the old key", async (tab) => {
+  put("/v/old", "same\nnew");
+  put("/v/taken", "same\npresent");
+  await tab.open("keys?key=/v/old", WRITABLE);
+  await tab.click("button", "Rename");
+  await tab.click("checkbox", OVERWRITE);
+  await preview(tab, "/v/taken");
+  await tab.lists(PREVIEW, [
+    ...["Overwrite 1 key:", "/v/taken", "same", "-present", "+new"],
+    ...["Delete 1 key with the old name:", "/v/old"],
+  ]);
+});
+
+scenario("a preview withholds Secrets, and shows a bounded part of the values", async (tab) => {
+  const SECRET = "The value may be a Secret, and is not shown.";
+  put("/w/secrets/named", "hunter2");
+  put("/w/from/new", object("Secret", "password", "hunter2"));
+  put("/w/to/present", object("Secret", "password", "hunter2"));
+  putAll(["/w/to/named", "/w/to/new", "/w/from/present"]);
+  put("/w/long/a", "x".repeat(100_000));
+  putAll(
+    numbered(30, (n) => `/w/long/b${n}`),
+    "new",
+  );
+  putAll(["/w/to/a", ...numbered(30, (n) => `/w/to/b${n}`)], "present");
+  const copy = async (folder) => {
+    await tab.open(`keys?folder=${folder}`, WRITABLE);
+    await tab.click("button", "Copy to");
+    await tab.click("checkbox", OVERWRITE);
+    await preview(tab, "/w/to/");
+  };
+  await copy("/w/secrets/");
+  await tab.lists(PREVIEW, ["Overwrite 1 key:", "/w/to/named", SECRET]);
+  await copy("/w/from/");
+  await tab.lists(PREVIEW, ["Overwrite 2 keys:", "/w/to/new", SECRET, "/w/to/present", SECRET]);
+  await copy("/w/long/");
+  await tab.shows(/and 795 more lines.*b0018 -present \+new \/w\/to\/b0019 The values .* are not shown/);
+  assert.equal((await tab.texts(".removed")).length, 20);
 });
 
 scenario("a rename that moves nothing stays on the old key", async (tab) => {
@@ -85,7 +157,7 @@ scenario("a rename that moves nothing stays on the old key", async (tab) => {
   await tab.open("keys?key=/n/old", WRITABLE);
   await tab.click("button", "Rename");
   await preview(tab, "/n/new");
-  await tab.lists(PREVIEW, ["Create 1 key:", "/n/new", "Delete 1 key with the old name:", "/n/old"]);
+  await tab.shows("1 to create");
   put("/n/old", "edited");
   await tab.confirm("Rename 1 key");
   await tab.shows("Wrote 0 keys.");
@@ -105,7 +177,7 @@ scenario("a rename keeps leases, and leaves alone what has changed since the pre
     await tab.shows("The folders overlap");
   }
   await preview(tab, "/r/new");
-  await tab.shows("121 to create, 0 to overwrite");
+  await tab.shows("Delete 121 keys with the old name: /r/old/ 121 to create, 0 to overwrite");
   await tab.audit();
 
   put("/r/old/0001", "edited source");

@@ -8,14 +8,22 @@ import { Card, Choice, Empty, Table } from "../parts/basics";
 import { Await } from "../parts/notice";
 
 const ROWS_MAX = 10;
+/** The weight of about 40 small requests per second. */
+const POLLING_WEIGHT_MAX = 160_000;
 const COLUMNS = ["Requests", "Errors", "Delayed", "Received", "Sent", "Keys", "Events", "Mean", "Longest"];
 const ORDERS = [
-  { id: "weight", title: "Weight", value: (rates: Rates) => rates.weight },
+  { id: "weight", title: "Weight", value: weightAfterPolling },
   { id: "requests", title: "Requests", value: (rates: Rates) => rates.requests },
   { id: "bytes", title: "Bytes", value: (rates: Rates) => rates.received_bytes + rates.sent_bytes },
   { id: "keys", title: "Keys", value: (rates: Rates) => rates.keys },
   { id: "events", title: "Events", value: (rates: Rates) => rates.events },
 ] as const;
+
+/** Ranks light traffic that touches no keys last, because the console's own polling would outweigh a slow writer. */
+function weightAfterPolling({ weight, keys, events }: Rates): number {
+  const isPolling = !keys && !events && weight < POLLING_WEIGHT_MAX;
+  return isPolling ? weight - POLLING_WEIGHT_MAX : weight;
+}
 
 export function Load({ params: { by }, session }: ViewProps): JSX.Element {
   const { id, value } = ORDERS.find(({ id }) => id === by) ?? ORDERS[0];

@@ -24,9 +24,10 @@ interface Props extends Parent {
 
 export function PlanDialog({ title, subject, verb, preview, verify, onClose, children }: Props): JSX.Element {
   const [confirmed, setConfirmed] = useState<{ plan: number }>();
+  const [isVerifying, setVerifying] = useState(false);
   const run = useStream("apply", confirmed ?? null);
   const data = preview?.data;
-  const isBusy = Boolean(confirmed) && !run.data?.lines && !run.problem;
+  const isBusy = isVerifying || (Boolean(confirmed) && !run.data?.lines && !run.problem);
   useLeaveWarning(isBusy);
   useFixedRoute(isBusy);
   const retry = (): void => {
@@ -35,7 +36,9 @@ export function PlanDialog({ title, subject, verb, preview, verify, onClose, chi
   };
   const close = (): void => onClose(Boolean(run.data?.written));
   const confirm = async (plan: number): Promise<void> => {
+    setVerifying(true);
     if (!verify || (await verify())) setConfirmed({ plan });
+    setVerifying(false);
   };
   return (
     <Dialog title={title} onClose={close}>
@@ -51,10 +54,10 @@ export function PlanDialog({ title, subject, verb, preview, verify, onClose, chi
           }
         </Await>
       ) : (
-        <>
+        <fieldset disabled={isVerifying}>
           {children}
           {preview && <Await loaded={preview}>{({ lines }) => <Lines lines={lines} />}</Await>}
-        </>
+        </fieldset>
       )}
       <div class="actions">
         <button name="cancel" disabled={isBusy} onClick={close}>
@@ -62,7 +65,11 @@ export function PlanDialog({ title, subject, verb, preview, verify, onClose, chi
         </button>
         {!confirmed && data && data.writes > 0 && (
           // The second half of a double click is no confirmation.
-          <button class="primary good" onClick={({ detail }) => detail <= 1 && void confirm(data.plan)}>
+          <button
+            class="primary good"
+            disabled={isVerifying}
+            onClick={({ detail }) => detail <= 1 && void confirm(data.plan)}
+          >
             {verb} {count(data.writes, "key")}
           </button>
         )}

@@ -25,7 +25,10 @@ export function Overview({ session }: ViewProps): JSX.Element {
           <>
             <Summary {...state} isStale={loaded.isStale} />
             <Findings findings={state.findings} isStale={loaded.isStale || areFindingsDoubtful(state)} />
-            <Members members={state.members} />
+            <Members
+              members={state.members}
+              staleAge={!loaded.isStale && state.age > SAMPLE_AGE_MAX_S ? state.age : undefined}
+            />
             <Plots {...state} />
           </>
         )

@@ -1,14 +1,20 @@
 // The table of members.
 import type { JSX } from "preact";
 import type { Member, Status } from "../../api";
-import { count, date, size, whole } from "../../lib/format";
+import { count, date, duration, size, whole } from "../../lib/format";
 import { Badge, Card, Meter, Table, type Tone } from "../../parts/basics";
 
 const ROLES: Partial<Record<string, Tone>> = { leader: "good", learner: "note", "no leader": "critical" };
 
-export function Members({ members }: { members: Member[] }): JSX.Element {
+/** `staleAge` is the age of the sample in seconds, if that is too old. */
+export function Members({ members, staleAge }: { members: Member[]; staleAge?: number }): JSX.Element {
   return (
     <Card title="Members">
+      {staleAge !== undefined && (
+        <p class="notice warning stale" role="status">
+          This may be out of date. The members were asked {duration(staleAge)} ago.
+        </p>
+      )}
       <Table
         label="Members"
         columns={["Member", "Role", "Version", "Lag", "Size and quota", "Certificate ends"]}
