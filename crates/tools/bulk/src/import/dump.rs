@@ -126,6 +126,8 @@ impl<'a> Builder<'a> {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Read;
+
     use proptest::prelude::*;
     use serde_json::Value;
 
@@ -145,7 +147,6 @@ mod tests {
     fn parse(mut bytes: &[u8], options: &DumpOptions) -> Result<Dump, String> {
         Dump::parse(&mut bytes, options).map_err(|error| match error {
             DumpError::Refused(text) => text,
-            DumpError::Read(error) if error.kind() == std::io::ErrorKind::InvalidData => error.to_string(),
             DumpError::Read(error) => panic!("{error}"),
         })
     }
@@ -221,7 +222,7 @@ mod tests {
 
     #[test]
     fn entries_and_lines_are_right_beyond_the_buffer() {
-        let sizes = [1, 300 << 10, 2, 900 << 10, 300 << 10, 3];
+        let sizes = [1, 3 << 20, 2, 9 << 20, 3 << 20, 3];
         let entry = |(at, size)| format!("{{\"key\": \"{at}\",\n\"value\": \"{}\"}}", "v".repeat(size));
         let entries = Vec::from_iter(sizes.into_iter().enumerate().map(entry)).join(" ,\r\n");
         let dump = parse(format!("{{\"keys\": [{entries}]}}").as_bytes(), &DumpOptions::default()).unwrap();
@@ -232,6 +233,30 @@ mod tests {
 
         let error = parse(format!("{{\"keys\": [{entries}, 'a']}}").as_bytes(), &DumpOptions::default());
         assert!(error.err().unwrap().starts_with("line 12, column 18: "));
+    }
+
+    #[test]
+    fn result_is_the_same_wherever_a_read_ends() {
+        let describe = |file: &mut dyn Read| {
+            let dump = Dump::parse(file, &DumpOptions::default());
+            let leases = |dump: &Dump| Vec::from_iter(dump.records.iter().map(|record| record.has_lease));
+            format!("{:?}", dump.map(|dump| (pairs(&dump), leases(&dump))))
+        };
+        let joined = format!("{PLAIN}\u{feff}Password: {EXPORT}");
+        for (right, changed, is_valid) in [
+            ("secret", r"ä \u00e4 \ud83d\ude00 \\", true),
+            (":4", ":-4.5e+1", true),
+            (":7", ":0.5", true),
+            (r#""secret""#, "“secret”", false),
+            ("\n]}", "", false),
+        ] {
+            let file = joined.replacen(right, changed, 1).into_bytes();
+            let whole = describe(&mut &file[..]);
+            assert_eq!(whole.starts_with("Ok"), is_valid, "{whole}");
+            for len in 0..file.len() {
+                assert_eq!(describe(&mut file[..len].chain(&file[len..])), whole, "{changed} {len}");
+            }
+        }
     }
 
     #[test]

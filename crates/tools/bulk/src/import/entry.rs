@@ -4,7 +4,7 @@ use std::fmt;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use golang::quote;
-use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde::de::{Deserialize, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::Value;
 
 use super::input::Position;
@@ -96,19 +96,19 @@ impl Field {
     }
 }
 
-/// Reads the value of a field. A list or an object is returned empty, because no field needs its contents, and a
+/// The value of a field. A list or an object is empty, because no field needs its contents, and a
 /// [`Value`] would take many times the size of their text.
-pub struct Scalar;
+pub struct Scalar(pub Value);
 
-impl<'de> DeserializeSeed<'de> for Scalar {
-    type Value = Value;
-
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
-        deserializer.deserialize_any(self)
+impl<'de> Deserialize<'de> for Scalar {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Scalar, D::Error> {
+        deserializer.deserialize_any(ScalarVisitor).map(Scalar)
     }
 }
 
-impl<'de> Visitor<'de> for Scalar {
+struct ScalarVisitor;
+
+impl<'de> Visitor<'de> for ScalarVisitor {
     type Value = Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

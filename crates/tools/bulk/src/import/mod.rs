@@ -2,6 +2,7 @@
 mod dump;
 mod entry;
 mod input;
+mod json;
 mod parse;
 
 use bytes::Bytes;
