@@ -13,19 +13,26 @@ use tokio::process::Child;
 const GRACE_PERIOD: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Sends SIGTERM to all, and SIGKILL to those that outlive the grace period. Returns when the child has ended.
-pub async fn terminate(child: &mut Child) -> io::Result<()> {
+/// Returns the children of this process. It inherits some if a script ends with `helper & exec etcdctl`.
+pub fn children() -> Vec<i32> {
+    let list = fs::read_to_string(format!("/proc/self/task/{}/children", own_pid())).unwrap_or_default();
+    list.split_whitespace().flat_map(str::parse).collect()
+}
+
+/// Sends SIGTERM to all but the `inherited` children, and SIGKILL to those that outlive the grace period. Returns when the
+/// child has ended.
+pub async fn terminate(child: &mut Child, inherited: &[i32]) -> io::Result<()> {
     // A shell may start its next command just before its signal arrives. That orphan then becomes a child of this process.
     #[cfg(target_os = "linux")]
     let _ = rustix::process::set_child_subreaper(Some(rustix::process::getpid()));
     let deadline = Instant::now() + GRACE_PERIOD;
-    let mut tree = living_tree(child)?;
+    let mut tree = living_tree(child, inherited)?;
     let mut signaled = BTreeSet::from_iter(tree.keys().copied());
     signaled.iter().for_each(|pid| send(*pid, Signal::TERM));
 
     while !tree.is_empty() && Instant::now() < deadline {
         tokio::time::sleep(POLL_INTERVAL).await;
-        tree = living_tree(child)?;
+        tree = living_tree(child, inherited)?;
         // The commands of a signal handler are left to finish.
         for (pid, parent) in &tree {
             if *parent == own_pid() && signaled.insert(*pid) {
@@ -46,10 +53,11 @@ fn send(pid: i32, signal: Signal) {
     let _ = Pid::from_raw(pid).map(|pid| kill_process(pid, signal));
 }
 
-/// Returns the child and all other descendants of this process, each with its parent.
-fn living_tree(child: &mut Child) -> io::Result<BTreeMap<i32, i32>> {
+/// Returns the child and the other descendants of this process that it has not inherited, each with its parent.
+fn living_tree(child: &mut Child, inherited: &[i32]) -> io::Result<BTreeMap<i32, i32>> {
     child.try_wait()?;
-    let processes = living_processes();
+    let mut processes = living_processes();
+    processes.retain(|(pid, _)| !inherited.contains(pid));
     let mut tree = BTreeMap::from_iter(child.id().map(|pid| (pid.cast_signed(), own_pid())));
     while let Some((pid, parent)) = processes
         .iter()

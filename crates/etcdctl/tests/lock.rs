@@ -72,6 +72,19 @@ fn command_outlasts_a_member_that_hangs() {
 }
 
 #[test]
+fn process_that_a_script_has_started_before_the_lock_survives_its_loss() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(Setup::new(&balsa(Path::new(ETCDCTL)), 1, dir.path())).unwrap();
+    let script = r#"(while kill -0 $$ 2> /dev/null && ! grep -q zombie /proc/$$/status; do sleep 0.05; done; echo survived) &
+        exec "$CTL" lock job -- sh -c '"$CTL" lease revoke "${ETCD_LOCK_KEY#job/}" >&2; sleep 3600'"#;
+    let mut command = process::command("sh");
+    command.args(["-c", script]).env("CTL", ETCDCTL).env("ETCDCTL_ENDPOINTS", cluster.endpoints());
+
+    let output = process::finish(process::capture_in_process_group(&mut command).spawn().unwrap()).unwrap();
+    assert_eq!((output.status.code(), &output.stdout[..]), (Some(1), &b"survived\n"[..]));
+}
+
+#[test]
 fn command_may_release_its_lock_early() {
     assert_eq!(lock(1, 60, r#""$CTL" del "$ETCD_LOCK_KEY"; sleep 0.5"#, |_| ()), (0, String::new()));
 }

@@ -174,6 +174,7 @@ async fn run(
     process
         .env("ETCD_LOCK_KEY", OsStr::from_bytes(&own_key.key))
         .env("ETCD_LOCK_REV", header.revision.to_string());
+    let inherited = process_tree::children();
     let mut process = cli::file_limit::with_inherited(|| process.spawn())
         .map_err(|error| Failure::new(code::GENERAL, spawn_text(&command[0], &error)))?;
 
@@ -185,7 +186,7 @@ async fn run(
                 "The lease of the lock {cause}, so another client may hold the lock. Sending SIGTERM to the command. \
                  To outlast longer outages, raise --ttl."
             );
-            process_tree::terminate(&mut process).await?;
+            process_tree::terminate(&mut process, &inherited).await?;
             return Err(Failure::new(code::GENERAL, "session expired"));
         }
     };
