@@ -329,7 +329,7 @@ impl Run<'_> {
         if has_changed_settings {
             lines.push(
                 "First merge etcd.conf.yml with your edits on the machine. Then restart one member at a time, each after\n\
-                 'etcdctl member ok-to-stop NAME' has succeeded."
+                 'etcdctl member ok-to-stop NAME' has succeeded. With fewer than three members, skip that check."
                     .into(),
             );
         } else if !lines.is_empty() && !self.is_first() {
@@ -458,7 +458,7 @@ impl Run<'_> {
                     }
                 }
                 None if files == &["env"] => {
-                    lines.push(format!("Give {name} the endpoints in {folder}/env."))
+                    lines.push(format!("Give {name} the new settings in {folder}/env."))
                 }
                 None => lines.push(format!("Give {name} the files of {folder}.")),
             }
