@@ -2,7 +2,7 @@
 # Keys are the names of flags: see etcd(1), or /usr/share/doc/balsa-etcd/docs/flags.md.
 #
 # As it stands, this is a cluster of one member that serves only this machine. For several members with TLS, replace this file
-# BEFORE the first start with the files of `etcdutl init`. The steps are in /usr/share/doc/balsa-etcd/docs/install.md.
+# BEFORE the first start with the files of `etcdutl init`. The steps are in /usr/share/doc/balsa-etcd/docs/machines.md.
 
 name: m1
 data-dir: /var/lib/etcd/default
