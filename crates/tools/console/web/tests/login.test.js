@@ -311,6 +311,21 @@ scenario("load has a slow writer first, although three sessions poll", async (ta
   });
 });
 
+scenario("load has a refused client before the polling of the console", async (tab) => {
+  addUser("ivy");
+  await tab.open("load", SHARED);
+  await logInAs(tab, "root");
+  let rounds = 0;
+  await eventually(async () => {
+    assert.throws(() => ctl("--user=ivy:pw", "get", "/secret/key"), /permission denied/);
+    await sleep(2000);
+    assert(++rounds > 3, "the polling has not added up yet");
+    // Go etcd does not count clients.
+    const first = (await tab.texts("td.wide")).find((name) => /^(ivy|root)@/.test(name));
+    assert.doesNotMatch(first ?? "", /^root@/);
+  });
+});
+
 scenario("a user who is deleted under a live view learns why it ends", async (tab) => {
   addUser("gus");
   await tab.open("keys?folder=/team/", SHARED);

@@ -20,8 +20,8 @@ const ORDERS = [
 ] as const;
 
 /** Ranks light traffic that touches no keys last, because the console's own polling would outweigh a slow writer. */
-function weightAfterPolling({ weight, keys, events }: Rates): number {
-  const isPolling = !keys && !events && weight < POLLING_WEIGHT_MAX;
+function weightAfterPolling({ weight, keys, events, errors, delayed }: Rates): number {
+  const isPolling = !keys && !events && !errors && !delayed && weight < POLLING_WEIGHT_MAX;
   return isPolling ? weight - POLLING_WEIGHT_MAX : weight;
 }
 
