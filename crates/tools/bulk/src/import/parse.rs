@@ -3,6 +3,7 @@ use std::io::{self, Read};
 
 use golang::quote;
 use kubernetes::printable_line;
+use serde::de::IgnoredAny;
 
 use super::dump::{Builder, Dump, DumpOptions};
 use super::entry::{Entry, Field, Format, Scalar, is_nonzero};
@@ -92,7 +93,7 @@ impl Parser<'_> {
             match name.as_str() {
                 "keys" => self.read_list(input, Format::Export)?,
                 "kvs" => self.read_list(input, Format::Range)?,
-                "header" => _ = input.value::<Scalar>()?,
+                "header" => _ = input.value::<IgnoredAny>()?,
                 "count" => self.has_count |= is_nonzero(&input.value::<Scalar>()?.0),
                 "more" => self.has_more |= input.value::<Scalar>()?.0 == true,
                 "format" => {
