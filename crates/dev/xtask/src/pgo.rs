@@ -1,7 +1,9 @@
 //! Profile-guided optimization: `cargo xtask pgo`, and the training for `cargo xtask dist`.
 //!
-//! A profile finds functions by their symbols, which depend on the target, the features and all settings of Cargo's
-//! profile, including LTO. The instrumented build must therefore differ from the final one only in `RUSTFLAGS`.
+//! A profile finds functions by their symbols, which depend on the target, the features and Cargo's settings, including
+//! those that `cargo zigbuild` makes. The instrumented build must therefore differ from the final one only in `RUSTFLAGS`
+//! that change no dependency. The compiler ignores a profile that does not match, so [`Pgo::verify`] checks the result.
+use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -35,6 +37,9 @@ const RAW_FILE: &str = "%p%c.profraw";
 const RELOCATE_COUNTERS: &str = "-Cllvm-args=-runtime-counter-relocation";
 const NO_VALUE_PROFILES: &str = "-Cllvm-args=-disable-vp";
 
+/// The standard library is not instrumented, so even a matching profile lacks some functions.
+const KNOWN_PERCENT_MIN: usize = 75;
+
 pub fn run(mut args: impl Iterator<Item = String>) -> Result<()> {
     let (mut bench, mut reuse) = (None, false);
     while let Some(arg) = args.next() {
@@ -52,11 +57,17 @@ pub fn run(mut args: impl Iterator<Item = String>) -> Result<()> {
     let metadata: serde_json::Value = serde_json::from_str(&metadata)?;
     let target = metadata["target_directory"].as_str().ok_or("cargo names no target directory")?;
     let pgo = Pgo::new(Path::new(target))?;
+    let build = || {
+        let mut build = cargo();
+        build.args(["build", "--target", &pgo.host]).args(SELECTION);
+        build
+    };
     if !reuse {
-        pgo.train(&SELECTION, bench)?;
+        pgo.train(&mut build(), bench)?;
     }
     eprintln!("== optimized build");
-    execute(pgo.optimize(cargo().args(["build", "--target", &pgo.host]).args(SELECTION))?)?;
+    execute(pgo.optimize(&mut build())?)?;
+    pgo.verify()?;
     println!("{}", pgo.built.join("etcd").display());
     Ok(())
 }
@@ -102,8 +113,8 @@ impl Pgo {
         self.built.join("etcd.profdata")
     }
 
-    /// Builds an instrumented `etcd` with the arguments of the final build, runs the benchmark, and writes the profile.
-    pub fn train(&self, selection: &[&str], bench: Option<PathBuf>) -> Result<()> {
+    /// Builds an instrumented `etcd` with the command of the final build, runs the benchmark, and writes the profile.
+    pub fn train(&self, build: &mut Command, bench: Option<PathBuf>) -> Result<()> {
         let bench = bench.map_or_else(|| self.build_bench(), Ok)?;
         let raw = self.built.join("training");
         remove_dir(&raw)?;
@@ -111,10 +122,7 @@ impl Pgo {
         // With `--target`, the flags do not apply to build scripts and macros. With an underscore in its name, the
         // crate `cc` does not pass a flag on to the C compiler.
         let flags = ["-Cprofile_generate", RELOCATE_COUNTERS, NO_VALUE_PROFILES];
-        execute(add_flags(
-            cargo().args(["build", "--bin=etcd", "--target", &self.host]).args(selection),
-            &flags,
-        ))?;
+        execute(add_flags(build.arg("--bin=etcd"), &flags))?;
         eprintln!("== training");
         let mut merge = Command::new(&self.profdata);
         merge.args(["merge", "--output"]).arg(self.profile());
@@ -153,6 +161,31 @@ impl Pgo {
         ];
         Ok(add_flags(build, &flags))
     }
+
+    /// Fails unless the profile knows most functions of the optimized `etcd`.
+    pub fn verify(&self) -> Result<()> {
+        let profile =
+            output(Command::new(&self.profdata).args(["show", "--all-functions"]).arg(self.profile()))?;
+        let program = output(Command::new("nm").arg("--defined-only").arg(self.built.join("etcd")))?;
+        let percent = known_percent(&profile, &program);
+        eprintln!("== the profile knows {percent} % of the functions");
+        if percent < KNOWN_PERCENT_MIN {
+            return Err("the profile does not match the program: run without --reuse; if you did, make the instrumented \
+                        build the same as the final one"
+                .into());
+        }
+        Ok(())
+    }
+}
+
+/// Returns the share of the Rust functions in the output of `nm` that are in the output of `llvm-profdata show`.
+fn known_percent(profile: &str, program: &str) -> usize {
+    let known: HashSet<&str> = profile.split([' ', ';', ':']).collect();
+    let functions = program.lines().filter_map(|line| line.split_once(" t ").or(line.split_once(" T ")));
+    // LTO appends to the names of local functions.
+    let names = functions.filter_map(|(_, name)| name.split(".llvm.").next());
+    let names = Vec::from_iter(names.filter(|name| name.starts_with("_ZN") || name.starts_with("_R")));
+    100 * names.iter().filter(|name| known.contains(*name)).count() / names.len().max(1)
 }
 
 /// Passes `flags` to rustc, after those of an earlier call and those in the environment.
@@ -169,4 +202,17 @@ pub fn add_flags<'a>(build: &'a mut Command, flags: &[&str]) -> &'a mut Command 
 
 fn llvm_major(version: &str) -> Option<u32> {
     version.split_once("LLVM version")?.1.trim_start_matches([':', ' ']).split('.').next()?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn functions_with_another_hash_are_unknown() {
+        let profile =
+            "Counters:\n  _ZN1a17h01E:\n    Hash: 0x1\n  raft.1-cgu.0;_ZN1b17h02E:\n  _ZN1c17h03E:\n  _Rd:\n";
+        let program = "01 T _ZN1a17h01E\n02 t _ZN1b17h02E.llvm.7\n03 t _ZN1c17hffE\n04 T _Rd\n05 T memcpy\n06 r _ZN1eE\n";
+        assert_eq!(known_percent(profile, program), 75);
+    }
 }

@@ -234,31 +234,35 @@ impl Build<'_> {
 
     /// Builds the dynamic programs into `bin` and the static ones into `static`, and moves their debug information to `debug`.
     fn compile(&self) -> Result<()> {
-        let selection = [&["--profile=shipped"], &SELECTION[..]].concat();
-        let mut build = cargo();
-        build.args(["zigbuild", "--target", &format!("{}.{GLIBC}", self.arch.target())]).args(&selection);
-        build.args(PROGRAMS.map(|program| format!("--bin={program}")));
         let linker = self.source.join("crates/dev/xtask/src/dist/link-twice.sh");
         let variable = format!("CARGO_TARGET_{}_LINKER", self.arch.target().to_uppercase().replace('-', "_"));
-        crate::pgo::add_flags(
-            &mut build,
-            &[&format!("-Clinker={}", linker.display()), "-Clinker-flavor=gcc", DIRECT_GETRANDOM],
-        )
-        .envs([("BALSA_LINKER_VARIABLE", variable), ("BALSA_STATIC_LINKER", self.arch.gcc())]);
+        let mut build = self.zigbuild(&linker);
+        build.args(PROGRAMS.map(|program| format!("--bin={program}")));
+        build.envs([("BALSA_LINKER_VARIABLE", variable), ("BALSA_STATIC_LINKER", self.arch.gcc())]);
         if let Some(pgo) = self.pgo {
             if !self.options.reuse {
                 // Zig cannot link the runtime of the profiler, so the training uses the linker of the system.
-                pgo.train(&selection, self.options.bench.clone())?;
+                pgo.train(&mut self.zigbuild(self.arch.gcc().as_ref()), self.options.bench.clone())?;
             }
             pgo.optimize(&mut build)?;
         }
-        execute(build.env("BALSA_GIT_SHA", &self.commit.code_sha).current_dir(self.source))?;
+        execute(&mut build)?;
+        self.pgo.map_or(Ok(()), Pgo::verify)?;
         ["bin", "static", "debug"].iter().try_for_each(|dir| fs::create_dir_all(self.work.join(dir)))?;
         for program in PROGRAMS {
             self.strip(program, &format!("bin/{}", packaged_name(program)))?;
             self.strip(&format!("{program}-static"), &format!("static/{program}"))?;
         }
         Ok(())
+    }
+
+    fn zigbuild(&self, linker: &Path) -> Command {
+        let mut build = cargo();
+        build.args(["zigbuild", "--target", &format!("{}.{GLIBC}", self.arch.target()), "--profile=shipped"]);
+        build.args(SELECTION).env("BALSA_GIT_SHA", &self.commit.code_sha).current_dir(self.source);
+        let linker = format!("-Clinker={}", linker.display());
+        crate::pgo::add_flags(&mut build, &[&linker, "-Clinker-flavor=gcc", DIRECT_GETRANDOM]);
+        build
     }
 
     /// Splits the linked file `name` into the program `stripped` and its debug information.
