@@ -56,8 +56,9 @@ pub(crate) struct Stream {
     /// Remaining bytes of the body if the request has a content length.
     pub content_left: Option<u64>,
     pub waiting: VecDeque<Part>,
-    /// The end of the last part, which begins the next frame. It is empty while parts are `waiting`.
-    pub tail: Bytes,
+    /// The end of the last part, which begins the next frame. It is empty while parts are `waiting`. Most streams
+    /// never have one, and an empty box costs less to move and to drop than empty `Bytes`.
+    pub tail: Box<[u8]>,
     /// The stream is in the connection's send queue.
     pub is_queued: bool,
     /// The stream waits for its own window.

@@ -111,8 +111,11 @@ impl Connection {
         let tail = std::mem::take(&mut stream.tail);
         match &mut part {
             _ if tail.is_empty() => {}
-            Part::Data { head, .. } if head.is_empty() => *head = tail,
-            _ => stream.waiting.push_back(Part::Data { head: Bytes::new(), bytes: tail, has_more: false }),
+            Part::Data { head, .. } if head.is_empty() => *head = tail.into(),
+            _ => {
+                let bytes = tail.into();
+                stream.waiting.push_back(Part::Data { head: Bytes::new(), bytes, has_more: false });
+            }
         }
         stream.waiting.push_back(part);
         if was_drained {
