@@ -152,7 +152,7 @@ fn build_client() -> Result<PathBuf> {
     match go.arg(&program).env("CGO_ENABLED", "0").status() {
         Ok(status) if status.success() => Ok(program),
         Ok(_) => Err("the Go client could not be built; see the message above".into()),
-        Err(error) => Err(format!("go: {error}; the sweep needs Go 1.26 or later").into()),
+        Err(error) => Err(format!("go: {error}; the sweep needs Go 1.27 or later").into()),
     }
 }
 
