@@ -28,7 +28,7 @@ jobs:
     timeout-minutes: ${{ inputs.run && 300 || 90 }}
     container:
       # The instruction counts belong to this compiler.
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       # Tests create namespaces, mounts and loop devices, and need IPv6 on loopback.
       options: --privileged --init --shm-size=2g --sysctl net.ipv6.conf.all.disable_ipv6=0
     steps:
@@ -44,8 +44,6 @@ jobs:
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           rustup component add clippy rustfmt
-          apt-get update -qq
-          apt-get install -y -qq --no-install-recommends python3-pip python3-venv
       - run: ${{ inputs.run || 'bash .ci/run' }}
         shell: bash
       - if: failure()

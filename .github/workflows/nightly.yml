@@ -98,7 +98,7 @@ jobs:
             run: cargo install --locked cargo-deny && cargo deny check advisories
     runs-on: ubuntu-24.04
     timeout-minutes: 300
-    container: rust:1.95.0-bookworm
+    container: rust:1.100.1-bookworm
     steps:
       - uses: actions/checkout@v7
         with:

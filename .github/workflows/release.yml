@@ -30,7 +30,7 @@ jobs:
     timeout-minutes: 240
     container:
       # The static programs get their C library from this Debian.
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v7
@@ -64,7 +64,7 @@ jobs:
   crates:
     needs: ci
     runs-on: ubuntu-24.04
-    container: rust:1.95.0-bookworm
+    container: rust:1.100.1-bookworm
     steps:
       - uses: actions/checkout@v7
         with:

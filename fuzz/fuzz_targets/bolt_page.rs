@@ -68,7 +68,7 @@ fn exercise(image: &[u8]) -> Result<(), Error> {
 // The input consists of changes of three bytes: position (16 bits) and new value.
 fuzz_target!(|changes: &[u8]| {
     let mut image = valid_image().to_vec();
-    for change in changes.chunks_exact(3) {
+    for change in changes.as_chunks::<3>().0 {
         let at = usize::from(u16::from_le_bytes([change[0], change[1]])) % image.len();
         image[at] = change[2];
     }

@@ -165,7 +165,8 @@ impl Windows {
                     self.all_sent += len as i64;
                 }
                 SETTINGS if head[4] & 1 == 0 => {
-                    for setting in payload.chunks_exact(6).filter(|setting| setting[..2] == [0, 4]) {
+                    for setting in payload.as_chunks::<6>().0.iter().filter(|setting| setting[..2] == [0, 4])
+                    {
                         let size = u32::from_be_bytes([setting[2], setting[3], setting[4], setting[5]]);
                         self.initial_max = self.initial_max.max(i64::from(size));
                     }

@@ -49,7 +49,7 @@ fuzz_target!(|input: &[u8]| {
     let (changes, records) = rest.split_at(rest.len().min(usize::from(*changes) * 3));
     let (runtime, acceptor, hello) = listener();
     let mut sent = hello.clone();
-    for change in changes.chunks_exact(3) {
+    for change in changes.as_chunks::<3>().0 {
         let place = usize::from(u16::from_le_bytes([change[0], change[1]])) % sent.len();
         sent[place] = change[2];
     }

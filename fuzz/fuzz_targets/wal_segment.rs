@@ -56,7 +56,7 @@ fuzz_target!(|input: &[u8]| {
     let Some((mode, rest)) = input.split_first() else { return };
     let mut segment = if *mode % 2 == 0 { rest.to_vec() } else { valid_segment().to_vec() };
     if *mode % 2 == 1 {
-        for change in rest.chunks_exact(3) {
+        for change in rest.as_chunks::<3>().0 {
             let place = usize::from(change[0]) << 8 | usize::from(change[1]);
             let len = segment.len();
             segment[place % len] = change[2];

@@ -11,7 +11,6 @@ pub type Events = BoxStream<'static, Result<Event, Error>>;
 
 impl Watcher {
     /// Returns the events of this watch as a stream.
-    #[must_use]
     pub fn into_events(self) -> Events {
         let responses = stream::try_unfold(self, |mut watcher| async {
             match watcher.next().await? {

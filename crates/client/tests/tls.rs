@@ -362,7 +362,7 @@ async fn serve_after_closing(authority: &TestCa, count: usize) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     tokio::spawn(async move {
-        for number in 0.. {
+        for number in 0..usize::MAX {
             let (socket, remote) = listener.accept().await.unwrap();
             let (mut session, _) = acceptor.accept(socket, Some(remote)).await.unwrap();
             if number < count {

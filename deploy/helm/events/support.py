@@ -10,10 +10,9 @@ from collections.abc import Callable
 from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 Json = dict[str, Any]
-T = TypeVar("T")
 
 REPOSITORY = Path(__file__).resolve().parents[3]
 WAIT_SECONDS_MAX = 300
@@ -51,7 +50,7 @@ def shell_function(page: str, name: str) -> str:
     return function[0].replace("./balsa-*.tgz", '"$CHART"')
 
 
-def eventually(check: Callable[[], T]) -> T:
+def eventually[T](check: Callable[[], T]) -> T:
     """Repeats a check until it passes, and returns its result."""
     deadline = time.monotonic() + WAIT_SECONDS_MAX
     while True:

@@ -315,7 +315,8 @@ pub(crate) fn head(key: &[u8], at: usize) -> u64 {
 /// those between two of them. Unlike the steps of a binary search, these reads do not wait for each other.
 pub(crate) fn partition_point<T>(items: &[T], is_below: impl Fn(&T) -> bool) -> usize {
     const STRIDE: usize = 8;
-    let skipped = STRIDE * items.chunks_exact(STRIDE).filter(|part| is_below(&part[STRIDE - 1])).count();
+    let skipped =
+        STRIDE * items.as_chunks::<STRIDE>().0.iter().filter(|part| is_below(&part[STRIDE - 1])).count();
     skipped + items[skipped..].iter().take(STRIDE - 1).filter(|item| is_below(item)).count()
 }
 

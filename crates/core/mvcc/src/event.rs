@@ -37,7 +37,7 @@ pub struct Event {
 }
 
 /// The events of a revision. Most revisions have one, which then takes no allocation.
-pub(crate) type Events = SmallVec<[Event; 1]>;
+pub(crate) type Events = SmallVec<Event, 1>;
 
 /// All changes of one revision, in order. Never empty.
 #[derive(Clone, Debug)]

@@ -226,7 +226,7 @@ fn arbitrary_message(cluster: &mut Cluster, from: MemberId, to: MemberId) -> Mes
         index: Index(index),
         entries,
         commit: Index(near(random, last)),
-        snapshot: Some(Box::new(snapshot)).filter(|_| random.u64(..4) > 0),
+        snapshot: (random.u64(..4) > 0).then(|| Box::new(snapshot)),
         reject: random.u64(..2) == 0,
         reject_hint: Index(near(random, last)),
         context: pick(

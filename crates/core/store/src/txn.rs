@@ -289,7 +289,7 @@ fn branch(r: &pb::TxnRequest, succeeded: bool) -> &[pb::RequestOp] {
 fn evaluate_compares(
     write: &StoreWrite<'_>,
     r: &pb::TxnRequest,
-    branches: &mut SmallVec<[bool; 16]>,
+    branches: &mut SmallVec<bool, 16>,
     reads: &mut u64,
 ) -> Result<(), ApplyError> {
     let mut succeeded = true;

@@ -62,8 +62,9 @@ pub(crate) fn read(segment: &Segment, end: &End) -> Result<Option<Remains>, Erro
 /// Returns what follows a word that begins no record. Also skips whole sectors of zeros, which fill most of a segment.
 pub(crate) fn skip_gap(bytes: &[u8]) -> &[u8] {
     let rest = &bytes[HEADER_LEN as usize..];
-    let sectors = rest.chunks_exact(SECTOR as usize).take_while(|sector| disk::is_zeros(sector)).count();
-    &rest[sectors * SECTOR as usize..]
+    let (sectors, _) = rest.as_chunks::<{ SECTOR as usize }>();
+    let blank = sectors.iter().take_while(|sector| disk::is_zeros(*sector)).count();
+    &rest[blank * SECTOR as usize..]
 }
 
 /// Removes a well-formed frame from `bytes`. Its data is skipped as a whole, because a client's value can look like a log.

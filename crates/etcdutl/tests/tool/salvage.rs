@@ -321,7 +321,7 @@ fn root_from_before_a_restore_is_no_trace_of_later_writes() {
         bytes
     };
     let mut db = used(&after);
-    for page in used(&before).chunks_exact(4096).skip(2) {
+    for page in used(&before).as_chunks::<4096>().0.iter().skip(2) {
         db.extend((db.len() as u64 / 4096).to_le_bytes());
         db.extend(&page[8..]);
     }

@@ -27,7 +27,7 @@ pub(crate) async fn keep_updated(
     backup: &BackupProbe,
 ) -> Infallible {
     if situation.lock().new_cluster.is_none() {
-        return std::future::pending().await;
+        std::future::pending::<()>().await;
     }
     let initial = super::initial_members(config).unwrap_or_default();
     loop {

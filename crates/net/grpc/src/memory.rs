@@ -237,7 +237,7 @@ impl Account {
     pub fn try_reserve(&self, stage: Stage, bytes: usize) -> Option<Reservation> {
         let within_allowance = |used: usize| used.checked_add(bytes).filter(|sum| *sum <= ALLOWANCE_BYTES);
         if (stage != Stage::Request || bytes <= STEP_BYTES)
-            && self.0.allowance_bytes.fetch_update(Relaxed, Relaxed, within_allowance).is_ok()
+            && self.0.allowance_bytes.try_update(Relaxed, Relaxed, within_allowance).is_ok()
         {
             return Some(Reservation { account: self.clone(), pool: None, bytes, awaits_client: false });
         }

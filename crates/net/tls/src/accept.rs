@@ -197,6 +197,7 @@ impl Acceptor {
     ///
     /// # Errors
     /// The handshake failed or timed out, or the certificate was rejected. The connection has been closed.
+    #[expect(clippy::result_large_err, reason = "a session is larger still")]
     pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         socket: S,

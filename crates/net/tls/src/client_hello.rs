@@ -138,7 +138,7 @@ pub(crate) fn message_offsets(records: &[u8]) -> impl Iterator<Item = usize> {
 }
 
 fn numbers(bytes: &[u8]) -> Vec<u16> {
-    bytes.chunks_exact(2).map(|pair| u16::from_be_bytes([pair[0], pair[1]])).collect()
+    bytes.as_chunks().0.iter().map(|pair| u16::from_be_bytes(*pair)).collect()
 }
 
 struct Reader<'a>(&'a [u8]);

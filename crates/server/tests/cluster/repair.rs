@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use backend::{Backend, Bucket, schema::meta};
 use cluster::http::Request;
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use serde_json::Value;
 
 use super::advice::{advice, wait_gone};

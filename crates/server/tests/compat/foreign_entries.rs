@@ -11,7 +11,7 @@ use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request as Op;
 use proto::{membershippb as mpb, raftpb};
 use raft::{Entry, EntryKind, HardState, Index, MemberId};
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use std::path::Path;
 use std::sync::Arc;
 

@@ -84,7 +84,8 @@ pub fn decode_untrusted(record: &Record<'_>) -> Option<(RecordKey, KeyValue)> {
 /// Returns whether a part of the record seems lost. Objects of Kubernetes end with a zero, which can begin an empty sector.
 pub fn is_suspect(record: &Record<'_>) -> bool {
     const OBJECT_END: &[u8] = b"\x1a\0\x22\0";
-    let has_blank = || record.value.chunks_exact(256).any(|part| part.iter().all(|byte| *byte == part[0]));
+    let has_blank =
+        || record.value.as_chunks::<256>().0.iter().any(|part| part.iter().all(|byte| *byte == part[0]));
     record.integrity == Integrity::Suspect && (!record.value.ends_with(OBJECT_END) || has_blank())
 }
 

@@ -64,7 +64,8 @@ pub(super) fn verify(file: &dyn File, meta: &Meta, pages: &Pages) -> Result<bool
     let Some(items) = items(&meta_page).filter(|_| Meta::parse(&meta_page) == Some(*meta)) else {
         return Ok(false);
     };
-    for mut item in items.chunks_exact(ITEM_BYTES) {
+    for item in items.as_chunks::<ITEM_BYTES>().0 {
+        let mut item = &item[..];
         let id = item.get_u64_le();
         if fingerprint(pages.page(id)?, drop)? != item.get_u32_le() {
             return Err(Error::damaged(id, "page is not what the last commit has written"));

@@ -221,7 +221,7 @@ pub(crate) fn order(a: &[u8], b: &[u8]) -> Ordering {
 /// so invalid pages are not reported.
 pub(crate) fn keys_of(leaf: &[u8], max: usize) -> impl Iterator<Item = (u64, usize)> {
     let count = u16_at(leaf, 10).map_or(0, usize::from);
-    let elements = leaf.chunks_exact(ELEMENT).enumerate().skip(HEADER / ELEMENT);
+    let elements = leaf.as_chunks::<ELEMENT>().0.iter().enumerate().skip(HEADER / ELEMENT);
     elements.take(if count <= max { count } else { 0 }).map(|(nth, element)| {
         let number = |at| u32_at(element, at).unwrap_or(0);
         ((nth * ELEMENT) as u64 + u64::from(number(4)), number(8) as usize)

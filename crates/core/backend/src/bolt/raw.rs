@@ -152,8 +152,10 @@ impl RawFile {
             let root = self.root(meta.root);
             let is_fresh = fingerprint::items(page)
                 .unwrap_or_default()
-                .chunks_exact(fingerprint::ITEM_BYTES)
-                .all(matches);
+                .as_chunks::<{ fingerprint::ITEM_BYTES }>()
+                .0
+                .iter()
+                .all(|item| matches(item));
             Root {
                 is_stored: true,
                 is_newest: at == 0 && metas.len() == 2,

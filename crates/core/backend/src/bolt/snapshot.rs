@@ -414,7 +414,7 @@ pub(crate) fn stored_freelist(pages: &Pages, meta: &Meta) -> Result<Option<(Vec<
         return Err(damaged("freelist exceeds its page"));
     }
     let ids: Vec<PageId> =
-        bytes[first..].chunks_exact(8).take(count as usize).filter_map(|id| u64_at(id, 0)).collect();
+        bytes[first..].as_chunks().0.iter().take(count as usize).map(|id| u64::from_le_bytes(*id)).collect();
     if ids.windows(2).any(|pair| pair[0] >= pair[1]) {
         return Err(damaged("freelist is not in order"));
     }

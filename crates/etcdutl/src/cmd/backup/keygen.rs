@@ -7,7 +7,7 @@ use bytes::Bytes;
 use cli::Flags;
 use cli::failure::{Failure, code};
 use disk::{Disk, OsDisk};
-use rand::{Rng, TryRngCore};
+use rand::{RngExt, rand_core::UnwrapErr, rngs::SysRng};
 
 use crate::{Command, file};
 
@@ -21,7 +21,7 @@ pub static COMMAND: Command = Command {
 fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     let [arg] = args else { return Err(Failure::args("backup keygen requires the name of a new file")) };
     let (is_json, path) = (super::wants_json(flags)?, file::path(arg));
-    let (id, line) = backup::Keys::format(rand::rngs::OsRng.unwrap_err().random());
+    let (id, line) = backup::Keys::format(UnwrapErr(SysRng).random());
     create(&path, &line).map_err(|error| {
         let (path, error) = (path.display(), golang::io_error(&error));
         Failure::new(

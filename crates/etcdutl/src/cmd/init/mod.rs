@@ -18,7 +18,7 @@ use cli::{Failure, Flags, Kind};
 use folder::Folder;
 use pki::{Authority, Subject, Validity};
 use plan::{Member, Plan};
-use rand::{Rng, TryRngCore};
+use rand::{RngExt, rand_core::UnwrapErr, rngs::SysRng};
 use rotation::Step;
 use texts::{MEMBERS_FILE, ROOT_PASSWORD_FILE};
 
@@ -223,7 +223,7 @@ fn write_members(
     [clients, peers]: [&Authority; 2],
     validity: Validity,
 ) -> Result<()> {
-    let new_key = || Ok(backup::Keys::format(rand::rngs::OsRng.unwrap_err().random()).1);
+    let new_key = || Ok(backup::Keys::format(UnwrapErr(SysRng).random()).1);
     let backup_key = plan
         .backup_url
         .as_ref()

@@ -192,7 +192,11 @@ impl Damage {
             Damage::BlankPage => db[unit(PAGE_BYTES)].fill(0),
             Damage::Truncation => db.truncate(unit(PAGE_BYTES).start),
             Damage::StalePage => {
-                let pages = db.chunks_exact_mut(PAGE_BYTES).zip(older_db.chunks_exact(PAGE_BYTES));
+                let pages = db
+                    .as_chunks_mut::<PAGE_BYTES>()
+                    .0
+                    .iter_mut()
+                    .zip(older_db.as_chunks::<PAGE_BYTES>().0.iter());
                 let (page, old) = pages.filter(|(page, old)| page[..] != old[..]).choose(rng).unwrap();
                 page.copy_from_slice(old);
             }

@@ -108,9 +108,8 @@ impl Gauge {
 }
 
 fn add_f64(at: &AtomicU64, delta: f64) {
-    let sum = |bits| Some((f64::from_bits(bits) + delta).to_bits());
-    // The closure always returns a value, so the update always succeeds.
-    let _ = at.fetch_update(Relaxed, Relaxed, sum);
+    let sum = |bits| (f64::from_bits(bits) + delta).to_bits();
+    at.update(Relaxed, Relaxed, sum);
 }
 
 /// Counts observed values in buckets.

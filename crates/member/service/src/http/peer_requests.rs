@@ -1,5 +1,6 @@
 //! Server of the requests between members that are not Raft messages: leases, promotion of a learner, hashes, state of
 //! a downgrade. The client is `peer::rpc_client`.
+#![expect(clippy::result_large_err, reason = "an error is the response that the handler returns anyway")]
 
 use std::sync::Arc;
 use std::time::Duration;

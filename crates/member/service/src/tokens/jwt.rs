@@ -140,7 +140,7 @@ fn default_time_claim() -> Value {
 /// Reads a time claim in seconds. As in Go, 0 means that the claim is missing, and null is malformed.
 fn time(claim: &Value) -> Result<Option<f64>, Refusal> {
     match claim.as_f64() {
-        Some(seconds) => Ok(Some(seconds.trunc()).filter(|_| seconds != 0.0)),
+        Some(seconds) => Ok((seconds != 0.0).then(|| seconds.trunc())),
         None => Err(Refusal::Invalid("token is malformed")),
     }
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use aws_lc_rs::hmac;
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 
 /// Interval in which all passwords are forgotten.
 const FORGET_INTERVAL: Duration = Duration::from_secs(300);

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use engine::applied::AppliedState;
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 
 use super::AuthInfo;
 

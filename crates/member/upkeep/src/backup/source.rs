@@ -12,7 +12,7 @@ use engine::status::Status;
 use objects::Remote;
 use proto::etcdserverpb::AlarmType;
 use raft::{Entry, Index, Term};
-use rand::TryRngCore;
+use rand::TryRng;
 
 use super::state::{self, BackupState};
 use super::{Backup, OBJECT_BYTES};
@@ -63,7 +63,7 @@ impl Source for MemberSource<'_> {
     /// A generator in the process would repeat itself on a machine that is restored from a memory snapshot.
     fn random(&mut self) -> Result<[u8; 32], Error> {
         let mut bytes = [0; 32];
-        let filled = rand::rngs::OsRng.try_fill_bytes(&mut bytes);
+        let filled = rand::rngs::SysRng.try_fill_bytes(&mut bytes);
         filled
             .map(|()| bytes)
             .map_err(|error| Error::Failed(format!("{error}; permit the system call getrandom")))

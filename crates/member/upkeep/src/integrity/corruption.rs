@@ -101,7 +101,7 @@ async fn admits_wrong_data(engine: &Engine, id: u64) -> bool {
 pub async fn run(engine: Arc<Engine>) {
     let periodic = Some(engine.config().corrupt_check_time).filter(|interval| !interval.is_zero());
     let compact =
-        Some(engine.config().compact_hash_check_time).filter(|_| engine.config().features.compact_hash_check);
+        engine.config().features.compact_hash_check.then_some(engine.config().compact_hash_check_time);
     if let Some(interval) = periodic {
         log::info!(
             "enabled corruption checking",

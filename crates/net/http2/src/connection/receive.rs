@@ -310,7 +310,8 @@ impl Connection {
             return Ok(());
         }
         let mut window = self.send_window_initial;
-        for mut setting in payload.chunks_exact(6) {
+        for setting in payload.as_chunks::<6>().0 {
+            let mut setting = &setting[..];
             match (setting.get_u16(), i64::from(setting.get_u32())) {
                 (HEADER_TABLE_SIZE, size) if size < TABLE_DEFAULT_BYTES as i64 => {
                     self.table_size = self.table_size.max(TableSize::UpdatePending);

@@ -77,7 +77,7 @@ impl Budget {
     pub fn try_charge(&self, bytes: usize) -> Option<Charge> {
         let add = |used: usize| (used < self.max_bytes).then_some(used + bytes);
         self.used_bytes
-            .fetch_update(Relaxed, Relaxed, add)
+            .try_update(Relaxed, Relaxed, add)
             .inspect_err(|_| self.refusals.add(EXHAUSTED, None))
             .ok()?;
         Some(Charge { used_bytes: self.used_bytes.clone(), bytes })

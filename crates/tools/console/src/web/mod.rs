@@ -95,10 +95,8 @@ impl Server {
             let accept = accept(&self.listener, Site::Shared(Rc::clone(&site)));
             let mut accept = std::pin::pin!(accept);
             loop {
-                match tokio::time::timeout(SWEEP_INTERVAL, &mut accept).await {
-                    Ok(never) => return never,
-                    Err(_) => site.sessions.forget_ended(),
-                }
+                let Err(_) = tokio::time::timeout(SWEEP_INTERVAL, &mut accept).await;
+                site.sessions.forget_ended();
             }
         };
         LocalSet::new().run_until(serve).await

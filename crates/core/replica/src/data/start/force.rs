@@ -158,7 +158,7 @@ mod tests {
         };
         let entries: Vec<Entry> = (1..).zip(changes).map(entry).collect();
         let state = HardState { term: Term(1), vote: MemberId::NONE, commit: Index(commit) };
-        wal.append(Some(&state).filter(|_| commit > 0), &entries).unwrap();
+        wal.append((commit > 0).then_some(&state), &entries).unwrap();
         wal.close().unwrap();
         disk
     }

@@ -16,7 +16,7 @@ use prost::{Message as _, encoding};
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::watch_create_request::FilterType;
 use proto::etcdserverpb::watch_request::RequestUnion;
-use rand::Rng;
+use rand::RngExt;
 use store::Session;
 
 use crate::audit::Watches;
