@@ -43,7 +43,7 @@ pub(crate) fn test_program() -> Option<&'static str> {
     let name = NAME.get_or_init(|| {
         let path = std::env::current_exe().ok()?;
         let (name, _hash) = path.file_name()?.to_str()?.rsplit_once('-')?;
-        path.parent()?.ends_with("deps").then(|| name.to_owned())
+        path.parent()?.ends_with("out").then(|| name.to_owned())
     });
     name.as_deref()
 }

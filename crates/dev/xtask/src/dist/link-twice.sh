@@ -7,7 +7,7 @@ set -euo pipefail
 static=()
 while [ $# != 0 ]; do
   case $1 in
-    -o) static+=(-o "$(dirname "$2")/../$CARGO_BIN_NAME-static") && shift ;;
+    -o) static+=(-o "$BALSA_STATIC_DIR/$CARGO_BIN_NAME-static") && shift ;;
     -lgcc_s | -lc | -pie | -nodefaultlibs | -Wl,-Bdynamic) ;;
     *) static+=("$1") ;;
   esac

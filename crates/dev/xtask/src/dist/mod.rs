@@ -239,6 +239,7 @@ impl Build<'_> {
         let mut build = self.zigbuild(&linker);
         build.args(PROGRAMS.map(|program| format!("--bin={program}")));
         build.envs([("BALSA_LINKER_VARIABLE", variable), ("BALSA_STATIC_LINKER", self.arch.gcc())]);
+        build.env("BALSA_STATIC_DIR", self.built());
         if let Some(pgo) = self.pgo {
             if !self.options.reuse {
                 // Zig cannot link the runtime of the profiler, so the training uses the linker of the system.
@@ -265,9 +266,14 @@ impl Build<'_> {
         build
     }
 
+    /// Returns the directory of the linked programs.
+    fn built(&self) -> PathBuf {
+        self.target.join(self.arch.target()).join("shipped")
+    }
+
     /// Splits the linked file `name` into the program `stripped` and its debug information.
     fn strip(&self, name: &str, stripped: &str) -> Result<()> {
-        let built = self.target.join(self.arch.target()).join("shipped").join(name);
+        let built = self.built().join(name);
         let debug = format!("debug/{name}.debug");
         let objcopy = |args: &[&str], to: &str| {
             execute(Command::new(self.arch.objcopy()).args(args).arg(&built).arg(to).current_dir(&self.work))
