@@ -4,17 +4,14 @@ use std::time::Duration;
 
 use crate::log;
 
-/// Interval of [`return_memory`]. It equals the time for which mimalloc keeps free memory.
 const RETURN_INTERVAL: Duration = Duration::from_secs(1);
-/// Size of an allocation for which mimalloc needs a segment of its own.
-const RETURN_BYTES: usize = 2 << 20;
 
-/// Makes the allocator return free memory to the system after a burst of requests. mimalloc only does this when a large
-/// block is allocated or freed, which may not happen for hours. So this task allocates one periodically.
+/// Makes the allocator return free memory to the system after a burst of requests. mimalloc keeps such memory for a few
+/// seconds. By itself it then returns it only after many further allocations, which may take hours.
 pub async fn return_memory() {
     loop {
         tokio::time::sleep(RETURN_INTERVAL).await;
-        drop(std::hint::black_box(Vec::<u8>::with_capacity(RETURN_BYTES)));
+        mimalloc::collect(false);
     }
 }
 

@@ -3,6 +3,7 @@
 //!
 //! If `ETCD_GO` names a Go etcd 3.7, it is compared with the same table.
 use crate::harness::grpc::with_plain_spaces;
+use crate::harness::server::eventually_async;
 use crate::harness::{Member, Ports, WAIT_MAX, balsa, long_tests_enabled, servers_3_7};
 use bytes::{BufMut, Bytes, BytesMut};
 use h2::client::SendRequest;
@@ -45,7 +46,7 @@ async fn call(port: u16, path: &str, body: Bytes, more: &[(&'static str, &str)])
     for (name, value) in more {
         headers.remove(*name);
         if !value.is_empty() {
-            headers.insert(*name, value.parse().expect("valid"));
+            headers.insert(*name, value.as_bytes().try_into().expect("valid"));
         }
     }
     let (response, mut stream) =
@@ -514,6 +515,27 @@ async fn watchers_do_not_keep_the_buffers_of_their_requests() {
     }
     let grown = member.memory_kib("RssAnon:").saturating_sub(before) / 1024;
     assert!(grown < 6, "{grown} MiB more");
+}
+
+#[tokio::test]
+async fn idle_member_returns_the_memory_of_a_burst() {
+    let (_dir, member) = start(&[]);
+    let before = member.memory_kib("RssAnon:");
+    let grown_mib = || member.memory_kib("RssAnon:").saturating_sub(before) / 1024;
+    let sender = connect(member.ports.client).await;
+    let create = pb::WatchCreateRequest { key: vec![b'k'; 400_000].into(), ..Default::default() };
+    let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
+    let create = framed(&pb::WatchRequest { request_union }.encode_to_vec());
+    let (response, mut watch) = open_call(&sender, WATCH, create.clone()).await;
+    let mut responses = response.await.expect("a response").into_body();
+    for _ in 0..100 {
+        responses.data().await.expect("a response").expect("a response");
+        watch.send_data(create.clone(), false).expect("sent");
+    }
+    assert!(grown_mib() > 30, "the watchers hold only {} MiB", grown_mib());
+
+    drop((watch, responses));
+    eventually_async("the memory is returned", async || grown_mib() < 15).await;
 }
 
 /// The stream has pending events at all times.
