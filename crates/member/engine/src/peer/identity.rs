@@ -81,7 +81,7 @@ impl Identity {
             (PEER_URLS, self.urls.join(",")),
         ];
         for (name, value) in values.into_iter().chain(self.origin.clone().map(|origin| (ORIGIN, origin))) {
-            if let Ok(value) = HeaderValue::from_str(&value) {
+            if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
                 headers.insert(name, value);
             }
         }

@@ -23,7 +23,7 @@ pub fn redirect(uri: &Uri, lacks_slash: bool) -> Option<Response<Body>> {
     }
     location.extend(uri.query().map(|query| format!("?{query}")));
     // Browsers take `/\host` for another host.
-    let location = HeaderValue::try_from(location.replace('\\', "%5C")).ok()?;
+    let location = HeaderValue::try_from(location.replace('\\', "%5C").into_bytes()).ok()?;
     let mut response = Response::new(Body::Empty);
     *response.status_mut() = StatusCode::TEMPORARY_REDIRECT;
     response.headers_mut().insert(header::LOCATION, location);
@@ -50,13 +50,14 @@ mod tests {
     #[test]
     fn redirect_cleans_the_path_and_stays_on_this_host() {
         let location = |uri: &'static str| {
-            redirect(&Uri::from_static(uri), false)
+            redirect(&uri.parse().unwrap(), false)
                 .map(|response| response.headers()[header::LOCATION].clone())
         };
         assert_eq!(location("/v3//kv/x/../range?a=b").unwrap(), "/v3/kv/range?a=b");
         assert_eq!(location("/a/./b//").unwrap(), "/a/b/");
         assert_eq!(location("//other.example/..//x").unwrap(), "/x");
         assert_eq!(location("//\\other.example").unwrap(), "/%5Cother.example");
+        assert_eq!(location("//a?name=ä").unwrap().as_bytes(), "/a?name=ä".as_bytes());
         assert_eq!((location("/v3/kv/range/"), location("/.well-known")), (None, None));
     }
 }

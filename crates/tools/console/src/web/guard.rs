@@ -100,7 +100,7 @@ mod tests {
     fn check(guard: &Guard, uri: &str, headers: &[(&str, &str)]) -> String {
         let request = headers
             .iter()
-            .fold(http::Request::get(uri), |request, (name, value)| request.header(*name, *value));
+            .fold(http::Request::get(uri), |request, (name, value)| request.header(*name, value.as_bytes()));
         match guard.check(&request.body(()).unwrap().into_parts().0) {
             Ok(permit) => format!("{permit:?}"),
             Err(problem) => problem.status.as_str().to_owned(),

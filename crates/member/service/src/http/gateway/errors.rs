@@ -33,7 +33,7 @@ impl ErrorFormat {
         }
         let mut response = typed_response(code, JSON, self.object(status));
         if status.code == Code::Unauthenticated
-            && let Ok(reason) = HeaderValue::from_str(&status.message)
+            && let Ok(reason) = HeaderValue::from_bytes(status.message.as_bytes())
         {
             response.headers_mut().insert(header::WWW_AUTHENTICATE, reason);
         }
