@@ -91,7 +91,7 @@ fn requests_are_retried_and_errors_do_not_quote_credentials() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let remote = remote(&variables(&format!("http://{}", listener.local_addr().unwrap())));
     let server = std::thread::spawn(move || {
-        for status in [Some(503), None, Some(200), Some(409), Some(403)] {
+        for status in [Some(503), None, Some(200), Some(409), Some(412), Some(403)] {
             let mut socket = BufReader::new(listener.accept().unwrap().0);
             let head = Vec::from_iter(
                 socket.by_ref().lines().map(Result::unwrap).take_while(|line| !line.is_empty()),

@@ -34,6 +34,8 @@ pub fn client(bucket: &str, environment: &Environment, retry: RetryConfig) -> Re
         .with_bucket_name(bucket)
         // With the default options of this builder, the connector would take each server for a metadata service.
         .with_client_options(ClientOptions::new())
+        // Not all emulators and proxies implement batches.
+        .with_disable_bulk_delete(true)
         .with_retry(retry)
         .with_http_connector(Connector::new(environment, ""));
     // The error of the PEM parser can quote the private key.

@@ -102,7 +102,7 @@ impl Bucket {
                 self.remember(name, created.e_tag, &object);
                 Ok(true)
             }
-            // Status 412 or 409. In S3, 409 means that another upload of the name is running.
+            // Status 412 or 409. In S3, 409 means that another upload of the name is running, and has outlasted the retries.
             Err(error @ AlreadyExists { .. }) if !is_bucket_missing(&error) => Ok(false),
             Err(error) => Err(self.fail(&error)),
         }
