@@ -115,21 +115,25 @@ impl Tool {
 }
 
 fn is_lookup(function: &str) -> bool {
-    function == "mvcc::index::Index::find"
+    function == "<mvcc::index::Index>::find"
 }
 
 fn is_allocation(function: &str) -> bool {
-    matches!(function, "mi_malloc_aligned" | "mi_zalloc_aligned" | "mi_realloc_aligned")
+    function.starts_with("mi_") && function.contains("alloc")
 }
 
-/// Returns the number of calls of some functions in the output of callgrind.
+/// Returns the number of calls of some functions in the output of callgrind. Calls within mimalloc do not count.
 fn calls_of(profile: &str, is_counted: fn(&str) -> bool) -> u64 {
-    let mut callee = "";
+    let (mut is_in_allocator, mut callee) = (false, "");
     let mut count = 0;
     for line in profile.lines() {
-        if let Some(name) = line.strip_prefix("cfn=") {
+        if let Some(name) = line.strip_prefix("fn=") {
+            is_in_allocator = name.trim_start_matches('_').starts_with("mi_");
+        } else if let Some(name) = line.strip_prefix("cfn=") {
             callee = name;
-        } else if let Some(calls) = line.strip_prefix("calls=").filter(|_| is_counted(callee)) {
+        } else if let Some(calls) =
+            line.strip_prefix("calls=").filter(|_| !is_in_allocator && is_counted(callee))
+        {
             count += calls.split(' ').next().and_then(|calls| calls.parse().ok()).unwrap_or(0);
         }
     }
@@ -191,7 +195,8 @@ mod tests {
     #[test]
     fn calls_from_all_callers_are_added() {
         let profile = "fn=a\ncfn=mi_malloc_aligned\ncalls=3 0\n0 90\ncfn=mi_free\ncalls=5 0\n0 50\n\
-                       fn=b\ncfn=mi_realloc_aligned\ncalls=4 0\n0 80\ncfn=mvcc::index::Index::find\ncalls=2 0\n";
+                       fn=b\ncfn=mi_realloc_aligned\ncalls=4 0\n0 80\ncfn=<mvcc::index::Index>::find\ncalls=2 0\n\
+                       fn=mi_realloc_aligned\ncfn=mi_malloc\ncalls=4 0\n";
         assert_eq!((calls_of(profile, is_allocation), calls_of(profile, is_lookup)), (7, 2));
     }
 }
