@@ -40,11 +40,12 @@ impl TestCa {
         let authority = TestCa { dir: dir.to_owned(), name: name.to_owned() };
         let (key, subject) = (authority.path("key"), format!("/CN={name}"));
         openssl(&["ecparam", "-name", "prime256v1", "-genkey", "-noout", "-out", &key]);
-        let days = ["-days", "30"];
+        // Python refuses a CA without a key usage.
+        let limits = ["-days", "30", "-addext", "keyUsage=critical,keyCertSign,cRLSign,digitalSignature"];
         openssl(
             &[
                 &["req", "-x509", "-new", "-key", &key, "-subj", &subject, "-out", &authority.file()],
-                &days[..],
+                &limits[..],
             ]
             .concat(),
         );
