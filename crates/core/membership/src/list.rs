@@ -152,7 +152,9 @@ fn normalize(pair: &str) -> Result<String, String> {
     let (name, url) = pair.split_once('=').ok_or_else(malformed)?;
     let (name, url) = (name.trim(), url.trim());
     // Quotes and invisible characters would name a member that never answers.
-    let is_plain = |text: &str| !text.is_empty() && text.escape_debug().to_string() == text;
+    let is_plain = |text: &str| {
+        !text.is_empty() && text.chars().all(golang::is_print) && !text.contains(['"', '\'', '\\'])
+    };
     if !is_plain(name) || !is_plain(url) || url.contains([' ', '=']) {
         return Err(malformed());
     }

@@ -5,6 +5,7 @@ use std::io;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use chrono::{DateTime, SecondsFormat};
+use unicode_properties::{GeneralCategoryGroup, UnicodeGeneralCategory as _};
 
 /// Unix time of the last second of the year 9999.
 const SECONDS_MAX: u64 = 253_402_300_799;
@@ -36,8 +37,8 @@ pub fn quote(text: impl AsRef<[u8]>) -> String {
 
 /// Returns whether a character is printable, like Go's `strconv.IsPrint`.
 pub fn is_print(c: char) -> bool {
-    // Rust escapes the same characters. The preceding letter prevents it from escaping combining marks.
-    matches!(c, ' '..='~') || format!("a{c}").escape_debug().count() == 2
+    use GeneralCategoryGroup::{Other, Separator};
+    matches!(c, ' '..='~') || !matches!(c.general_category_group(), Separator | Other)
 }
 
 fn push_quoted(text: &mut String, c: char) {

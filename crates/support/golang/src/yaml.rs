@@ -78,8 +78,8 @@ pub fn parse(text: &str) -> Result<Document, Error> {
     Ok(Document { root, line, rest_line })
 }
 
-/// Inserts spaces that YAML 1.2 requires and etcd's library does not: in lines that continue brackets or quotes, between
-/// a colon and a tab, and before a comment. They change no value and no line number.
+/// Inserts spaces that YAML 1.2 requires and etcd's library does not: in lines that continue brackets or quotes, and
+/// before a comment. They change no value and no line number.
 fn with_missing_spaces(text: &str) -> String {
     let mut text = text.to_owned();
     for _ in 0..INSERTED_SPACES_MAX {
@@ -100,7 +100,6 @@ fn missing_space(text: &str, error: &ScanError) -> Option<usize> {
     match error.info() {
         "invalid indentation"
         | "invalid indentation in flow construct"
-        | "':' must be followed by a valid YAML whitespace"
         | "comments must be separated from other tokens by whitespace" => {
             Some(offset + line.char_indices().nth(error.marker().col())?.0)
         }
