@@ -6,9 +6,11 @@ use crate::log;
 
 const RETURN_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Makes the allocator return free memory to the system after a burst of requests. mimalloc keeps such memory for a few
-/// seconds. By itself it then returns it only after many further allocations, which may take hours.
+/// Makes the allocator return free memory to the system after a burst of requests. By itself, mimalloc does this only
+/// after many further allocations, which may take hours.
 pub async fn return_memory() {
+    // Free memory is kept for one second instead of four, because it counts against a memory limit.
+    mimalloc::option_set(mimalloc::sys::mi_option_arena_purge_mult, 1);
     loop {
         tokio::time::sleep(RETURN_INTERVAL).await;
         mimalloc::collect(false);
