@@ -87,7 +87,7 @@ impl Release {
         let chosen = Reference::from_env().filter(|go| go.version() == name);
         let wheel = || {
             let program = std::env::current_exe().ok().filter(|_| self == Release::Go(5))?;
-            let target = program.ancestors().find(|dir| dir.join("CACHEDIR.TAG").is_file())?;
+            let target = program.ancestors().find(|profile| profile.join("build").is_dir())?.parent()?;
             Reference::wheel(target.join("tmp").to_str()?).ok()
         };
         chosen.or_else(wheel).cloned().ok_or_else(|| format!("needs the programs in $ETCD_RELEASES/{name}"))
