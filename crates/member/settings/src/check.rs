@@ -124,7 +124,7 @@ fn check_members_file(c: &Config) -> Result<(), &'static str> {
     }
     if c.force_new_cluster {
         return Err(
-            "with --members-file, --force-new-cluster would make the other members give up their data at each start; run \
+            "with --members-file, --force-new-cluster would make the other members give up their data; run \
              'etcdutl recover' instead",
         );
     }

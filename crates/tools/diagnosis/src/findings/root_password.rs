@@ -12,8 +12,8 @@ pub(super) fn find(report: &Report) -> Vec<Finding> {
     let problem =
         format!("Authentication is off, although a root password is configured on {}.", names.join(", "));
     let advice = format!(
-        "Clients can read and write all keys without it, because it applies only to a new cluster. {} To stay without \
-         authentication, remove the password from the settings.",
+        "Clients can read and write all keys without it, because it applies only to a new or restored cluster. {} To stay \
+         without authentication, remove the password from the settings.",
         offer(report, [Remedy::EnableAuth])
     );
     vec![finding(Warning, problem, advice)]
