@@ -6,18 +6,14 @@
 
 use std::sync::Arc;
 
-use backend::Bucket;
-use bytes::Bytes;
-
 use super::hub::WatchHub;
-use super::key_search::KeySearch;
+use super::huge_revision::HugeRevision;
 use super::stream::Stream;
 use super::watcher::{Serial, State, Watcher};
-use super::{EventList, Kind, StreamId};
-use crate::event::watched_bytes;
+use super::window::{Read, Reading, Window};
+use super::{Kind, StreamId};
 use crate::read_view::View;
-use crate::sequence::Sequence;
-use crate::{Error, Event, EventKind, KvReader, Revision, record};
+use crate::{Error, KvReader};
 
 /// Maximum number of streams per step.
 const STREAMS_MAX: usize = 512;
@@ -28,8 +24,6 @@ const COPIES_MAX: usize = 100_000;
 const COPIES_BYTES_MAX: usize = 16 << 20;
 /// Maximum number of revisions per response.
 const REVISIONS_MAX: i64 = 1000;
-/// Maximum size of the records read in one step, including previous ones, unless a single revision is larger.
-const WINDOW_BYTES_MAX: usize = 512 << 10;
 
 /// Progress after a catch-up step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -139,6 +133,7 @@ impl WatchHub {
     }
 
     fn finish_step(&mut self, streams: &[StreamId], step: Step) {
+        self.huge_revisions.retain(|revision, _| *revision >= step.compacted);
         for &id in streams {
             if self.servable(id).is_none() {
                 self.catch_up_streams.remove(id);
@@ -227,8 +222,7 @@ impl WatchHub {
     }
 
     fn try_serve(&mut self, serial: Serial, step: &mut Step) -> Result<bool, Error> {
-        let (bytes_max, events_bytes_max) = (self.response_bytes_max(), self.events_bytes_max());
-        let Some(watcher) = self.watchers.get_mut(&serial) else { return Ok(true) };
+        let Some(watcher) = self.watchers.get(&serial) else { return Ok(true) };
         let State::Lagging { next } = watcher.state else { return Ok(true) };
         let current = step.view.revision();
         if next < step.compacted {
@@ -243,28 +237,26 @@ impl WatchHub {
             self.advance(serial, current + 1, current);
             return Ok(true);
         }
+
         let prev_kv = watcher.options.prev_kv;
-        let read = |only| Window::read(&step.view, next, step.budget, prev_kv, only, events_bytes_max);
-        let mut own_window = None;
-        let window = match &mut step.window {
-            Some(window) => window,
-            none => match self
-                .window
-                .take()
-                .filter(|kept| kept.serves(next, prev_kv))
-                .map_or_else(|| read(None), Ok)
-            {
-                // A huge delete is read again for each watcher, and takes a step each time.
-                Err(Error::TooLong) => {
-                    step.copied = COPIES_MAX;
-                    own_window.insert(read(Some(&*watcher))?)
-                }
-                window => none.insert(window?),
-            },
-        };
-        if !window.serves(next, prev_kv) {
-            return Ok(false);
+        if step.window.is_none() {
+            step.window = self.shared_window(next, prev_kv, step)?;
         }
+
+        let bytes_max = self.response_bytes_max();
+        let reading = Reading::new(&step.view, prev_kv, self.events_bytes_max());
+        let Some(watcher) = self.watchers.get_mut(&serial) else { return Ok(true) };
+        let mut own_window = None;
+        let window = match (self.huge_revisions.get(&next), &mut step.window) {
+            (Some(huge), _) => {
+                let window = own_window.insert(reading.part_of(huge, watcher)?);
+                step.copied += window.len();
+                step.copied_bytes += window.bytes;
+                window
+            }
+            (None, Some(window)) if window.serves(next, prev_kv) => window,
+            (None, _) => return Ok(false),
+        };
         window.check_intact_for(watcher, next)?;
         if window.bytes > step.unreserved_bytes.min(bytes_max) {
             let (bytes, previous_bytes) = window.bytes_for(watcher);
@@ -302,6 +294,31 @@ impl WatchHub {
         Ok(true)
     }
 
+    /// Returns the kept window if it has revision `next`, or else reads one that begins there. Returns `None` if that
+    /// revision is huge. Each watcher then reads its own part of it.
+    fn shared_window(&mut self, next: i64, prev_kv: bool, step: &Step) -> Result<Option<Window>, Error> {
+        let mut end = next.saturating_add(REVISIONS_MAX).min(step.view.revision() + 1);
+        loop {
+            if let Some((&huge, _)) = self.huge_revisions.range(next..end).next() {
+                end = huge;
+            }
+            if end == next {
+                return Ok(None);
+            }
+            if let Some(kept) = self.window.take().filter(|kept| kept.serves(next, prev_kv)) {
+                return Ok(Some(kept));
+            }
+
+            let reading = Reading::new(&step.view, prev_kv, self.events_bytes_max());
+            match reading.revisions(next..end, step.budget)? {
+                Read::Window(window) => return Ok(Some(window)),
+                Read::HugeRevision(revision) => {
+                    self.huge_revisions.insert(revision, HugeRevision::scan(&step.view, revision)?);
+                }
+            }
+        }
+    }
+
     fn cancel_compacted(&mut self, serial: Serial, compact_revision: i64) {
         if let Some(watcher) = self.remove(serial) {
             self.push(watcher.stream, watcher.id, 0, Kind::Compacted { compact_revision });
@@ -334,216 +351,4 @@ fn has_missed_nothing(watcher: &Watcher, next: i64, view: &View) -> bool {
     let index = view.shared.index.read();
     // A compaction removes deleted keys from the index.
     next > view.shared.compacted() && index.is_unchanged_since(&watcher.range, next, BLOCKS_MAX)
-}
-
-/// The events of some consecutive revisions.
-#[derive(Debug)]
-pub(super) struct Window {
-    first: i64,
-    last: i64,
-    /// Shared with the watchers that receive all events.
-    events: Arc<EventList>,
-    /// The same events with previous records, once a watcher has needed them.
-    with_prev: Option<Arc<EventList>>,
-    /// The events that are left out because their values are damaged.
-    damaged: Vec<(Event, Error)>,
-    search: KeySearch,
-    /// The length of the previous record of each event, if the window was cut with regard to them.
-    previous_lens: Option<Vec<usize>>,
-    /// Memory of the longest possible response.
-    bytes: usize,
-}
-
-impl Window {
-    /// Reads the events from revision `first` on, or `only` those of a watcher. Fails if the deletes take more than `bytes_max`.
-    fn read(
-        view: &View,
-        first: i64,
-        budget: usize,
-        prev_kv: bool,
-        only: Option<&Watcher>,
-        bytes_max: usize,
-    ) -> Result<Window, Error> {
-        let (mut events, mut deletes_bytes) = (Vec::new(), 0);
-        let mut previous_lens = prev_kv.then(Vec::new);
-        let mut damaged = Vec::new();
-        let last = read_window(view, first, budget, &mut damaged, |event| {
-            if only.is_some_and(|watcher| !(watcher.range.contains(&event.key) && watcher.wants(&event))) {
-                return Ok(0);
-            }
-            // The size of a request bounds the puts of a revision.
-            deletes_bytes += usize::from(event.kind == EventKind::Delete) * watched_bytes(1, event.key.len());
-            if deletes_bytes > bytes_max {
-                return Err(Error::TooLong);
-            }
-            let previous_len = if prev_kv { view.prev_len(&event) } else { 0 };
-            previous_lens.iter_mut().for_each(|lens| lens.push(previous_len));
-            events.push(event);
-            Ok(previous_len)
-        })?;
-
-        // Outboxes do not count unused capacity.
-        events.shrink_to_fit();
-        let events = Arc::new(EventList::new(events));
-        let bytes = events.memory_bytes() + previous_lens.iter().flatten().sum::<usize>();
-        Ok(Window {
-            first,
-            last,
-            events,
-            with_prev: None,
-            damaged,
-            search: KeySearch::default(),
-            previous_lens,
-            bytes,
-        })
-    }
-
-    fn serves(&self, revision: i64, prev_kv: bool) -> bool {
-        (self.first..=self.last).contains(&revision) && (self.previous_lens.is_some() || !prev_kv)
-    }
-
-    /// Fails if a watcher needs a damaged value from revision `next` on.
-    fn check_intact_for(&self, watcher: &Watcher, next: i64) -> Result<(), Error> {
-        for (event, error) in &self.damaged {
-            if next <= event.mod_revision && watcher.range.contains(&event.key) && watcher.wants(event) {
-                return Err(error.clone());
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns the memory of the response for a watcher at most, and the part of it that previous records take.
-    fn bytes_for(&mut self, watcher: &Watcher) -> (usize, usize) {
-        let positions = self.search.positions(&self.events, &watcher.range);
-        let wanted = || positions.iter().copied().filter(|pos| watcher.wants(&self.events[*pos]));
-        let lens = self.previous_lens.as_ref().filter(|_| watcher.options.prev_kv);
-        let previous_bytes = lens.map_or(0, |lens| wanted().map(|pos| lens[pos]).sum());
-        let own_bytes: usize = wanted().map(|pos| size_of::<Event>() + self.events[pos].encoded_len()).sum();
-        (own_bytes + previous_bytes, previous_bytes)
-    }
-
-    /// Returns the events from revision `next` on that match a watcher, or `None` if there are none. Adds the number of
-    /// copied events to `copied`.
-    fn changes_for(
-        &mut self,
-        watcher: &Watcher,
-        next: i64,
-        view: &View,
-        copied: &mut usize,
-    ) -> Result<Option<Arc<EventList>>, Error> {
-        let positions = self.search.positions(&self.events, &watcher.range);
-        if positions.is_empty() {
-            return Ok(None);
-        }
-        let prev_kv = watcher.options.prev_kv;
-        if positions.len() == self.events.len() && next == self.first && watcher.wants_all() {
-            return self.all(prev_kv, view, copied).map(Some);
-        }
-        *copied += positions.len();
-        let is_wanted = |pos: &usize| {
-            let event = &self.events[*pos];
-            next <= event.mod_revision && watcher.wants(event)
-        };
-        let mut wanted: Vec<usize> = positions.iter().copied().filter(is_wanted).collect();
-        wanted.sort_unstable();
-        let events: Vec<Event> = wanted.into_iter().map(|pos| self.events[pos].clone()).collect();
-        if events.is_empty() { Ok(None) } else { changes(events, prev_kv, view).map(Some) }
-    }
-
-    /// Returns all events, with previous records if `prev_kv` is set.
-    fn all(&mut self, prev_kv: bool, view: &View, copied: &mut usize) -> Result<Arc<EventList>, Error> {
-        if !prev_kv {
-            return Ok(self.events.clone());
-        }
-        if let Some(all) = &self.with_prev {
-            return Ok(all.clone());
-        }
-        *copied += self.events.len();
-        Ok(self.with_prev.insert(changes(self.events.to_vec(), true, view)?).clone())
-    }
-}
-
-fn changes(mut events: Vec<Event>, prev_kv: bool, view: &View) -> Result<Arc<EventList>, Error> {
-    if prev_kv {
-        events.iter_mut().try_for_each(|event| view.fill_prev(event))?;
-    }
-    Ok(Arc::new(EventList::new(events)))
-}
-
-/// Passes the events from revision `first` on to `each`, which returns how many bytes it adds to one. Reads whole
-/// revisions only, and returns the last one covered. Events with damaged values go to `damaged` instead.
-fn read_window(
-    view: &View,
-    first: i64,
-    budget: usize,
-    damaged: &mut Vec<(Event, Error)>,
-    mut each: impl FnMut(Event) -> Result<usize, Error>,
-) -> Result<i64, Error> {
-    let current = view.revision();
-    let bound = |revision: i64| Revision::new(revision, 0).to_bytes();
-    let end = first.saturating_add(REVISIONS_MAX).min(current + 1);
-    let (mut records, mut size, mut last) = (0, 0, None);
-    let mut sequence = Sequence::after(view.shared.compacted().max(first - 1));
-    let mut items = view.tx.range(Bucket::Key, &bound(first), Some(&bound(end)));
-    let mut last_key: Option<Bytes> = None;
-    while let Some(item) = items.next() {
-        let (key, value, damage) = match item {
-            Ok((key, value)) => (key, value, None),
-            Err(error) => {
-                let from = last_key.as_deref().map_or_else(|| bound(first).to_vec().into(), crate::key_after);
-                let Some((key, value)) = first_unchecked(view, &from, &bound(end))? else {
-                    return Err(error.into());
-                };
-                // A range ends at its first error.
-                items = view.tx.range(Bucket::Key, &crate::key_after(&key), Some(&bound(end)));
-                (key, value, Some(Error::from(error)))
-            }
-        };
-        let stored = record::decode_key(&key)?;
-        sequence.add(stored.revision)?;
-        let main = stored.revision.main;
-        if last.is_some_and(|last| last < main) && (records >= budget || size >= WINDOW_BYTES_MAX) {
-            return Ok(main - 1);
-        }
-        records += 1;
-        size += value.len();
-        last = Some(main);
-        last_key = Some(key);
-
-        let event = event_of(stored, value)?;
-        match damage {
-            None => size += each(event)?,
-            Some(error) => {
-                view.shared.note(&error);
-                damaged.push((event, error));
-            }
-        }
-    }
-    sequence.finish(end - 1).map(|()| end - 1)
-}
-
-/// Returns the first record of a range. The checksum of its node vouches for all of it but the client's value.
-#[cold]
-fn first_unchecked(view: &View, from: &[u8], to: &[u8]) -> Result<Option<(Bytes, Bytes)>, Error> {
-    let mut first = None;
-    view.tx.scan(Bucket::Key, from, Some(to), |scanned| {
-        if first.is_none() {
-            let (key, record) = scanned?;
-            first = Some((Bytes::copy_from_slice(key), Bytes::copy_from_slice(record.unchecked_value())));
-        }
-        Ok::<(), Error>(())
-    })?;
-    Ok(first)
-}
-
-fn event_of(stored: crate::RecordKey, value: Bytes) -> Result<Event, Error> {
-    let mod_revision = stored.revision.main;
-    let fields = record::fields(&value, stored.revision)?;
-    let key = value.slice_ref(fields.key);
-    let (kind, create_revision, record) = if stored.tombstone {
-        (EventKind::Delete, 0, record::encode_delete_event(key.clone(), mod_revision))
-    } else {
-        (EventKind::Put, fields.create_revision, value)
-    };
-    Ok(Event { kind, key, record, create_revision, mod_revision, prev_revision: 0, prev_kv: None })
 }

@@ -15,13 +15,15 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
-use super::catch_up::{Order, Window};
+use super::catch_up::Order;
+use super::huge_revision::HugeRevision;
 use super::key_search::KeySearch;
 use super::range_map::RangeMap;
 use super::round_robin_set::RoundRobinSet;
 use super::shared_events::SharedEvents;
 use super::stream::{OutboxMax, Stream};
 use super::watcher::{Serial, State, Watcher};
+use super::window::Window;
 use super::{EventList, Kind, Refusal, StreamId, WatchId, WatchOutput, WatchSpec};
 use crate::{Error, Event, EventBatch, KvReader};
 
@@ -59,6 +61,8 @@ pub struct WatchHub {
     pub(super) oldest_first_cursor: Option<StreamId>,
     /// The events that the last catch-up step has read, while there are lagging watchers.
     pub(super) window: Option<Window>,
+    /// The revisions that catch-up has found too large for a window, until a compaction removes them.
+    pub(super) huge_revisions: BTreeMap<i64, HugeRevision>,
     last_serial: Serial,
     /// Streams that have received responses since [`WatchHub::take_ready`].
     pub(super) ready: Vec<StreamId>,
@@ -134,6 +138,7 @@ impl WatchHub {
             catch_up_order: Order::RoundRobin,
             oldest_first_cursor: None,
             window: None,
+            huge_revisions: BTreeMap::new(),
             last_serial: 0,
             ready: Vec::new(),
             progress_requests: BTreeSet::new(),

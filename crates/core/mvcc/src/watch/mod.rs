@@ -2,15 +2,18 @@
 
 mod catch_up;
 mod hub;
+mod huge_revision;
 mod key_search;
 mod lagging_set;
 mod range_map;
 mod read_progress;
+mod records;
 mod response;
 mod round_robin_set;
 mod shared_events;
 mod stream;
 mod watcher;
+mod window;
 
 pub use catch_up::CatchUp;
 pub use hub::{HubStats, LONG_LIST_BYTES, TOO_LONG, WatchHub};

@@ -105,7 +105,12 @@ impl Watcher {
 
     /// Whether `event` passes the filters.
     pub fn wants(&self, event: &Event) -> bool {
-        match event.kind {
+        self.wants_kind(event.kind)
+    }
+
+    /// Whether events of this kind pass the filters.
+    pub fn wants_kind(&self, kind: EventKind) -> bool {
+        match kind {
             EventKind::Put => !self.options.no_put,
             EventKind::Delete => !self.options.no_delete,
         }

@@ -149,3 +149,54 @@ fn huge_delete_cancels_only_the_watcher_whose_events_cannot_fit() {
         assert_eq!(Vec::from_iter(canceled.map(|output| output.watch_id)), [1]);
     }
 }
+
+/// Each of 100 watchers can hold its 500 events, but all events together exceed the 16 MiB of one revision.
+#[test]
+#[cfg_attr(miri, ignore = "takes minutes")]
+fn huge_delete_reaches_many_watchers_in_few_steps() {
+    let key = |n: usize| Bytes::from(format!("k{n:05}"));
+    for (resumes, prev_kv) in [(false, false), (true, false), (true, true)] {
+        let mut w = WatchedStore::new();
+        w.put_many(50_000);
+        w.hub = WatchHub::new(2).with_outboxes_bytes(8 << 20);
+        let add_watchers = |w: &mut WatchedStore| {
+            for group in 0..100 {
+                let spec =
+                    WatchSpec { key: key(group * 500), end: key(group * 500 + 500), prev_kv, ..from(3) };
+                w.hub.add(StreamId(group as u64), spec, w.store.kv.current_revision()).unwrap();
+            }
+        };
+        if !resumes {
+            add_watchers(&mut w);
+        }
+
+        // The revision has two runs of deletes, and a put between them.
+        w.put("other", "");
+        let mut txn = w.store.kv.begin(&mut w.store.backend);
+        txn.delete_range(key(25_250), "l".into()).unwrap();
+        txn.put("k25100+".into(), "new".into(), 0).unwrap();
+        txn.delete_range(key(0), key(25_100)).unwrap();
+        let batch = txn.finish().unwrap();
+        w.notify(&batch);
+        if resumes {
+            w.store.backend.commit().unwrap();
+            add_watchers(&mut w);
+        }
+
+        for _ in 0..4 {
+            w.hub.catch_up_step(&w.store.reader(), 1000).unwrap();
+        }
+        assert_eq!(w.hub.stats().lagging, 0);
+        for group in 0..100 {
+            let outputs = w.hub.poll(StreamId(group as u64), usize::MAX);
+            let [_created, WatchOutput { kind: Kind::Events { events, .. }, .. }] = &outputs[..] else {
+                panic!("watcher {group} has {} responses", outputs.len());
+            };
+            let watched = key(group * 500)..key(group * 500 + 500);
+            let expected = batch.events().iter().filter(|event| watched.contains(&event.key));
+            assert!(events.iter().map(|event| &event.record).eq(expected.map(|event| &event.record)));
+            let mut deletes = events.iter().filter(|event| event.kind == EventKind::Delete);
+            assert!(deletes.all(|event| event.prev_kv.is_some() == prev_kv));
+        }
+    }
+}
