@@ -123,7 +123,7 @@ impl Store {
         outcome.id = request.id;
         let needs_response = needs_response(request.id);
         outcome.result = self.execute_entry(&ApplyContext { request, index, needs_response }, outcome);
-        if self.may_diverge(&request.kind, outcome.result.as_ref().err()) {
+        if self.may_diverge(&request.kind, outcome) {
             self.shared.may_have_diverged.store(true, std::sync::atomic::Ordering::Release);
         }
     }

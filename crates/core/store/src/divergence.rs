@@ -1,5 +1,6 @@
 //! Recognizes the entries to which Go etcd may give another result. The numbers are those of the classes in
-//! docs/differences.md. The tests here are wider than those classes, because a match only leads to a comparison.
+//! docs/differences.md. A match starts a comparison, during which a Go member applies no writes, so an everyday error must
+//! not match.
 
 use proto::authpb;
 use proto::etcdserverpb as pb;
@@ -7,35 +8,42 @@ use proto::etcdserverpb::request_op::Request as Op;
 
 use crate::permission::{has_op, may_write};
 use crate::request::Kind;
-use crate::{ApplyError, AuthState, Store, Version};
+use crate::{ApplyError, AuthState, Outcome, Store, Version};
 
 /// Go sorts longer lists of permissions with an unstable algorithm.
 const STABLY_SORTED_MAX: usize = 12;
 
 impl Store {
-    /// Returns whether a request that was just applied with this `error` belongs to one of the classes.
-    pub(crate) fn may_diverge(&self, kind: &Kind, error: Option<&ApplyError>) -> bool {
+    /// Returns whether a request that was just applied with this `outcome` belongs to one of the classes.
+    pub(crate) fn may_diverge(&self, kind: &Kind, outcome: &Outcome) -> bool {
         let admits_older = || self.members.cluster_version < Some(Version::V3_7);
-        let is_refused = error.is_some_and(|error| *error != ApplyError::NoSpace);
+        let error = outcome.result.as_ref().err();
+        let is_denied = error.is_some_and(is_denial);
+
         // 2
-        if is_refused && self.auth.enabled && self.alarms.is_active(pb::AlarmType::Nospace) && admits_older()
-        {
+        if is_denied && self.alarms.is_active(pb::AlarmType::Nospace) && admits_older() {
             return true;
         }
-        match kind {
+        match (kind, error) {
             // 1
-            Kind::Txn(r) if error == Some(&ApplyError::NoSpace) => {
+            (Kind::Txn(r), Some(ApplyError::NoSpace)) => {
                 !r.success.iter().chain(&r.failure).filter_map(|op| op.request.as_ref()).any(is_put)
             }
-            // 3 and 4
-            Kind::Txn(r) if is_refused => may_write(r) && admits_older(),
+            // 3 and 4, and the checks of a release that this member does not emulate
+            (Kind::Txn(r), _) if is_denied => {
+                let is_listed = has_reversed_range(r) || has_op(r, is_get) || outcome.is_contested;
+                is_listed && may_write(r) && admits_older()
+            }
+            // 4
+            (Kind::Txn(r), Some(ApplyError::Compacted | ApplyError::FutureRevision)) => {
+                may_write(r) && admits_older()
+            }
             // 3 and 7
-            Kind::Txn(r) => {
-                self.auth.enabled && admits_older() && has_reversed_range(r)
-                    || has_op(r, is_open_ended_delete) && has_op(r, is_put)
+            (Kind::Txn(r), None) => {
+                self.auth.enabled && admits_older() && has_reversed_range(r) || puts_into_open_ended_delete(r)
             }
             // 6
-            Kind::RoleGrantPermission(r) => {
+            (Kind::RoleGrantPermission(r), _) => {
                 r.perm.as_ref().is_some_and(|p| is_reversed(&p.key, &p.range_end))
             }
             _ => false,
@@ -59,8 +67,21 @@ fn is_put(op: &Op) -> bool {
     matches!(op, Op::RequestPut(_))
 }
 
-fn is_open_ended_delete(op: &Op) -> bool {
-    matches!(op, Op::RequestDeleteRange(r) if r.range_end == [0][..])
+fn is_get(op: &Op) -> bool {
+    matches!(op, Op::RequestRange(_))
+}
+
+/// Returns whether a request has failed for a missing permission or login, or an outdated token.
+fn is_denial(error: &ApplyError) -> bool {
+    matches!(error, ApplyError::PermissionDenied | ApplyError::UserEmpty | ApplyError::AuthOldRevision)
+}
+
+fn puts_into_open_ended_delete(r: &pb::TxnRequest) -> bool {
+    let puts_from = |start: &[u8]| has_op(r, |op| matches!(op, Op::RequestPut(put) if put.key >= *start));
+    has_op(
+        r,
+        |op| matches!(op, Op::RequestDeleteRange(delete) if delete.range_end == [0][..] && puts_from(&delete.key)),
+    )
 }
 
 fn is_reversed(key: &[u8], end: &[u8]) -> bool {

@@ -17,7 +17,7 @@ use crate::auth::{AuthState, Identity};
 use crate::lease::LeaseTable;
 
 /// Returns whether a txn has a matching operation, in any branch and at any depth.
-pub(crate) fn has_op(r: &pb::TxnRequest, is_match: fn(&Op) -> bool) -> bool {
+pub(crate) fn has_op(r: &pb::TxnRequest, is_match: impl Fn(&Op) -> bool + Copy) -> bool {
     let mut ops = r.success.iter().chain(&r.failure).filter_map(|op| op.request.as_ref());
     ops.any(|op| is_match(op) || matches!(op, Op::RequestTxn(nested) if has_op(nested, is_match)))
 }

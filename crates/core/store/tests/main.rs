@@ -1,5 +1,6 @@
 //! The store by scripts, against a model, and as replicas.
 
+mod divergence;
 mod emulation;
 mod replicas;
 mod script;
