@@ -70,7 +70,7 @@ tls:
   # enabled: true
 
   # Secrets with the keys tls.crt, tls.key and ca.crt. By default, the chart or cert-manager generates NAME-server-tls and
-  # NAME-peer-tls.
+  # NAME-peer-tls. The chart fails if you name a Secret for a port without TLS.
   serverSecret: ""
   peerSecret: ""
   # Whether clients need a certificate (mutual TLS). Peers always do.

@@ -61,6 +61,10 @@ args:
   - --peer-key-file=/etc/etcd/peer/tls.key
   - --peer-trusted-ca-file=/etc/etcd/peer/ca.crt
   - --peer-client-cert-auth
+  {{- /* A sidecar or a masquerading node changes the source address. Under a shared CA, that address tells releases apart. */}}
+  {{- if include "balsa.hasOwnPeerCa" . }}
+  - --peer-skip-client-san-verification
+  {{- end }}
   {{- with .Values.tls.peerCommonName }}
   - {{ print "--peer-cert-allowed-cn=" . | quote }}
   {{- end }}

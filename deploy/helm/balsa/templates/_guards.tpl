@@ -49,6 +49,41 @@
 {{- end }}
 {{- end }}
 
+{{/* Refuses a value that asks for protection which other values switch off. */}}
+{{- define "balsa.checkIgnoredValues" -}}
+{{- $tls := .Values.tls }}
+{{- $console := .Values.console }}
+{{- $policy := .Values.networkPolicy }}
+{{- $hasPeerTls := include "balsa.secretName" (list . "peer-tls") }}
+{{- $peerName := ne (toString $tls.peerCommonName) "etcd-peer" | ternary $tls.peerCommonName "" }}
+{{- $noClientTls := "clients would connect without TLS" }}
+{{- $noPeerTls := "peers would connect without TLS" }}
+{{- $rules := list
+  (dict "value" "tls.serverSecret" "isSet" $tls.serverSecret "applies" $tls.enabled "needs" "tls.enabled" "risk" $noClientTls)
+  (dict "value" "tls.peerSecret" "isSet" $tls.peerSecret "applies" $hasPeerTls "needs" "tls.enabled" "risk" $noPeerTls)
+  (dict "value" "tls.peerCommonName" "isSet" $peerName "applies" $hasPeerTls "needs" "tls.enabled" "risk" $noPeerTls)
+  (dict "value" "tls.certManager.issuerRef" "isSet" (dig "issuerRef" "name" "" $tls.certManager) "applies" $tls.certManager.enabled
+    "needs" "tls.certManager.enabled" "risk" "it would issue no certificate")
+  (dict "value" "tls.certManager.peerIssuerRef" "isSet" (dig "peerIssuerRef" "name" "" $tls.certManager) "applies" $tls.certManager.enabled
+    "needs" "tls.certManager.enabled" "risk" "it would issue no certificate")
+  (dict "value" "console.clientSecret" "isSet" (and $console.enabled $console.clientSecret) "applies" $tls.clientCertAuth
+    "needs" "tls.clientCertAuth" "risk" "clients would need no certificate")
+  (dict "value" "networkPolicy.clientsFrom" "isSet" $policy.clientsFrom "applies" $policy.enabled
+    "needs" "networkPolicy.enabled" "risk" "all pods could connect")
+}}
+{{- $prefix := include "balsa.valuePrefix" . }}
+{{- $problems := list }}
+{{- range $rules }}
+  {{- if and .isSet (not .applies) }}
+    {{- $problems = append $problems (cat
+      (printf "%s%s has no effect, so %s." $prefix .value .risk)
+      (printf "Set %s%s=true, or clear %s%s to accept that." $prefix .needs $prefix .value)
+    ) }}
+  {{- end }}
+{{- end }}
+{{- if $problems }}{{ fail (join "\n" $problems) }}{{ end }}
+{{- end }}
+
 {{/* Refuses an upgrade that has lost the value tls.enabled, because passwords and data would then travel unencrypted. */}}
 {{- define "balsa.checkClientTls" -}}
 {{- if and (hasKey (include "balsa.liveSecretNames" . | fromJson) "server-tls") (not (kindIs "bool" .Values.tls.enabled)) }}

@@ -68,6 +68,19 @@ a source:
 {{ include "balsa.secrets" (first .) | fromJson | dig (last .) "name" "" }}
 {{- end }}
 
+{{/* Not empty if peers trust only a CA that the chart has generated. Its key is discarded after it has signed one certificate. */}}
+{{- define "balsa.hasOwnPeerCa" -}}
+{{- $secret := include "balsa.secrets" . | fromJson | dig "peer-tls" dict }}
+{{- if eq $secret.source "new" }}true
+{{- else if not .Values.tls.certManager.enabled }}
+  {{- $pem := include "balsa.liveSecret" (list . $secret.name) | fromJson | dig "data" "ca.crt" "" | b64dec }}
+  {{- $isOneCa := eq (regexFindAll "-----BEGIN" $pem -1 | len) 1 }}
+  {{- /* Helm cannot parse a certificate, but DER contains its common name as it is. */}}
+  {{- $der := regexReplaceAll "-----[A-Z ]+-----|\\s" $pem "" | b64dec }}
+  {{- if and $isOneCa (contains (printf "%s-peer-ca" (include "balsa.fullname" .)) $der) }}true{{ end }}
+{{- end }}
+{{- end }}
+
 {{/* Refuses to go on without a Secret that the chart must not generate. */}}
 {{- define "balsa.checkSecrets" -}}
 {{- $prefix := include "balsa.valuePrefix" . }}

@@ -1,4 +1,5 @@
 {{- include "balsa.checkValues" . }}
+{{- include "balsa.checkIgnoredValues" . }}
 {{- include "balsa.checkSecrets" . }}
 {{- include "balsa.checkImmutableFields" . }}
 {{- include "balsa.checkClientTls" . }}
