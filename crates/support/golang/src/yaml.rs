@@ -1,9 +1,11 @@
 //! Parses the first document of a YAML text. Scalars are interpreted as in etcd's YAML library, which follows YAML 1.1:
 //! `yes`, `on` and `y` are true. JSON is valid YAML.
 #![allow(missing_docs, reason = "the names are those of YAML")]
-use std::collections::{HashMap, HashSet};
 
-use saphyr_parser::{Event, Parser, ScalarStyle, ScanError};
+mod spaces;
+mod syntax;
+
+pub use syntax::{Content, Scalar, Value, read};
 
 /// A value.
 #[derive(Clone, Debug, PartialEq)]
@@ -20,17 +22,17 @@ pub enum Node {
 
 /// An entry of a map.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Entry {
+pub struct Entry<T = Node> {
     pub key: String,
     /// Line of the key. The first line is 1.
     pub line: usize,
-    pub value: Node,
+    pub value: T,
 }
 
 /// The first document of a text.
 #[derive(Debug)]
-pub struct Document {
-    pub root: Node,
+pub struct Document<T = Node> {
+    pub root: T,
     /// Line in which `root` begins.
     pub line: usize,
     /// Line in which text follows the document.
@@ -44,13 +46,6 @@ pub struct Error {
     pub reason: String,
 }
 
-/// Limit on the nesting depth.
-const DEPTH_MAX: usize = 50;
-/// Limit on the number of values, with aliases expanded.
-const NODES_MAX: usize = 100_000;
-/// Limit on the spaces that [`with_missing_spaces`] inserts. The text is parsed again for each.
-const INSERTED_SPACES_MAX: usize = 1000;
-
 /// Decodes a file in UTF-8, or in UTF-16 if it begins with a byte order mark.
 pub fn decode(bytes: Vec<u8>) -> Result<String, Error> {
     let (text, _, has_errors) = encoding_rs::UTF_8.decode(&bytes);
@@ -62,206 +57,48 @@ pub fn decode(bytes: Vec<u8>) -> Result<String, Error> {
     Ok(text.into_owned())
 }
 
-/// Parses the first document.
+/// Parses the first document, and interprets its scalars.
 pub fn parse(text: &str) -> Result<Document, Error> {
-    let text = &with_missing_spaces(text.trim_start_matches('\u{feff}'));
-    let mut reader =
-        Reader { text, parser: Parser::new_from_str(text), anchors: HashMap::new(), nodes: 0, line: 1 };
-    let (root, line) = reader.document()?.unwrap_or((Node::Null, 1));
-    let rest_line = loop {
-        match reader.document() {
-            Ok(None) => break None,
-            Ok(Some((Node::Null, _))) => {}
-            Ok(Some((_, line))) | Err(Error { line, .. }) => break Some(line),
-        }
-    };
-    Ok(Document { root, line, rest_line })
+    let Document { root, line, rest_line } = read(text)?;
+    Ok(Document { root: interpret(root), line, rest_line })
 }
 
-/// Inserts spaces that YAML 1.2 requires and etcd's library does not: in lines that continue brackets or quotes, and
-/// before a comment. They change no value and no line number.
-fn with_missing_spaces(text: &str) -> String {
-    let mut text = text.to_owned();
-    for _ in 0..INSERTED_SPACES_MAX {
-        let error = Parser::new_from_str(&text).find_map(Result::err);
-        let Some(offset) = error.and_then(|error| missing_space(&text, &error)) else { break };
-        text.insert(offset, ' ');
-    }
-    text
-}
-
-/// Returns the offset at which a space resolves the error.
-fn missing_space(text: &str, error: &ScanError) -> Option<usize> {
-    let with_offset =
-        |offset: &mut usize, line| Some((std::mem::replace(offset, *offset + str::len(line)), line));
-    let mut lines = text.split_inclusive('\n').scan(0, with_offset);
-    let (offset, line) = lines.nth(error.marker().line().checked_sub(1)?)?;
-    let indentation = |line: &str| line.len() - line.trim_start_matches(' ').len();
-    match error.info() {
-        "invalid indentation"
-        | "invalid indentation in flow construct"
-        | "comments must be separated from other tokens by whitespace" => {
-            Some(offset + line.char_indices().nth(error.marker().col())?.0)
-        }
-        // The position of this error is the opening quote.
-        "invalid indentation in quoted scalar" => lines
-            .find(|(_, next)| !next.trim().is_empty() && indentation(next) <= indentation(line))
-            .map(|(offset, _)| offset),
-        _ => None,
+fn interpret(value: Value) -> Node {
+    let interpret_entry = |Entry { key, line, value }| Entry { key, line, value: interpret(value) };
+    match value.content {
+        Content::Scalar(scalar) => scalar.into_node(),
+        Content::List(items) => Node::List(items.into_iter().map(interpret).collect()),
+        Content::Map(entries) => Node::Map(entries.into_iter().map(interpret_entry).collect()),
     }
 }
 
-/// Returns the line that causes an error. The parser notices a missing `: ` only in the next line with content.
-fn line_of(text: &str, error: &ScanError) -> usize {
-    let line = error.marker().line();
-    if error.info() != "simple key expect ':'" {
-        return line;
-    }
-    let has_content =
-        |(_, text): &(usize, &str)| !matches!(text.trim_start().chars().next(), None | Some('#'));
-    (1..line).zip(text.lines()).filter(has_content).last().map_or(line, |(line, _)| line)
-}
-
-struct Reader<'a> {
-    text: &'a str,
-    parser: Parser<'a, saphyr_parser::StrInput<'a>>,
-    /// By anchor id: the value, and the number of values that it expands to.
-    anchors: HashMap<usize, (Node, usize)>,
-    /// Number of values read so far, with aliases expanded.
-    nodes: usize,
-    /// Line of the last event.
-    line: usize,
-}
-
-impl<'a> Reader<'a> {
-    fn next(&mut self) -> Result<Event<'a>, Error> {
-        let Some(next) = self.parser.next() else { return Ok(Event::StreamEnd) };
-        let (event, span) = next.map_err(|error| Error {
-            line: line_of(self.text, &error),
-            reason: format!(
-                "invalid YAML: {}; expected `key: value` with a space after the colon, indented with spaces like \
-                 the keys beside it, and with all quotes and brackets closed",
-                error.info()
-            ),
-        })?;
-        self.line = span.start.line();
-        Ok(event)
-    }
-
-    fn error(&self, reason: &str) -> Error {
-        Error { line: self.line, reason: format!("invalid YAML: {reason}") }
-    }
-
-    /// Returns the root of the next document and its line.
-    fn document(&mut self) -> Result<Option<(Node, usize)>, Error> {
-        loop {
-            match self.next()? {
-                Event::StreamEnd => return Ok(None),
-                Event::StreamStart | Event::DocumentStart(_) | Event::DocumentEnd | Event::Nothing => {}
-                event => {
-                    let line = self.line;
-                    return Ok(Some((self.node(event, 0)?, line)));
-                }
-            }
+impl Scalar {
+    /// Interprets the text. A tag takes precedence over quotes.
+    fn into_node(self) -> Node {
+        match self.tag.as_deref() {
+            Some("bool" | "int" | "float" | "null") => scalar(&self.text),
+            Some("binary") => Node::Text(decode_binary(&self.text).unwrap_or(self.text)),
+            Some("str") => Node::Text(self.text),
+            _ if self.is_plain => scalar(&self.text),
+            _ => Node::Text(self.text),
         }
     }
 
-    fn node(&mut self, event: Event<'a>, depth: usize) -> Result<Node, Error> {
-        let before = self.nodes;
-        self.count(1)?;
-        if depth > DEPTH_MAX {
-            return Err(self.error("exceeded max depth"));
+    /// Converts the key of a map to a string, as the conversion to JSON does.
+    fn into_key(self) -> String {
+        match self.clone().into_node() {
+            Node::Text(text) => text,
+            Node::Bool(b) => b.to_string(),
+            Node::Int(n) => n.to_string(),
+            Node::Float(n) => n.to_string(),
+            Node::Null => "null".into(),
+            Node::List(_) | Node::Map(_) => self.text,
         }
-        let (anchor, node) = match event {
-            Event::Scalar(text, style, anchor, tag) => {
-                let plain = style == ScalarStyle::Plain && tag.is_none_or(|t| t.suffix != "str");
-                (anchor, if plain { scalar(&text) } else { Node::Text(text.into_owned()) })
-            }
-            Event::SequenceStart(anchor, _) => (anchor, self.list(depth)?),
-            Event::MappingStart(anchor, _) => (anchor, self.map(depth)?),
-            Event::Alias(anchor) => {
-                let (node, nodes) =
-                    self.anchors.get(&anchor).cloned().ok_or_else(|| self.error("unknown anchor"))?;
-                self.count(nodes)?;
-                return Ok(node);
-            }
-            _ => return Err(self.error("unexpected end")),
-        };
-        if anchor != 0 {
-            self.anchors.insert(anchor, (node.clone(), self.nodes - before));
-        }
-        Ok(node)
-    }
-
-    fn count(&mut self, more: usize) -> Result<(), Error> {
-        self.nodes += more;
-        if self.nodes > NODES_MAX {
-            return Err(self.error("document contains excessive aliasing"));
-        }
-        Ok(())
-    }
-
-    fn list(&mut self, depth: usize) -> Result<Node, Error> {
-        let mut items = Vec::new();
-        loop {
-            match self.next()? {
-                Event::SequenceEnd => return Ok(Node::List(items)),
-                event => items.push(self.node(event, depth + 1)?),
-            }
-        }
-    }
-
-    fn map(&mut self, depth: usize) -> Result<Node, Error> {
-        let mut entries = Vec::new();
-        let mut merged = Vec::new();
-        loop {
-            let event = self.next()?;
-            let line = self.line;
-            let key = match event {
-                Event::MappingEnd => break,
-                Event::Scalar(key, ScalarStyle::Plain, _, _) if key == "<<" => None,
-                event => {
-                    let key = key(self.node(event, depth + 1)?);
-                    Some(key.ok_or_else(|| self.error("a key must be a name, not a list or a map"))?)
-                }
-            };
-            let event = self.next()?;
-            let value = self.node(event, depth + 1)?;
-            match key {
-                None => merged.push((value, line)),
-                Some(key) => entries.push(Entry { key, line, value }),
-            }
-        }
-        let mut keys: HashSet<String> = entries.iter().map(|entry| entry.key.clone()).collect();
-        while let Some((more, line)) = merged.pop() {
-            match more {
-                // The order is reversed, because the last of equal keys is used.
-                Node::Map(more) => {
-                    entries.extend(more.into_iter().rev().filter(|e| keys.insert(e.key.clone())))
-                }
-                Node::List(all) => merged.extend(all.into_iter().rev().map(|node| (node, line))),
-                _ => {
-                    return Err(Error {
-                        line,
-                        ..self.error("the value of << must be a map or a list of maps")
-                    });
-                }
-            }
-        }
-        Ok(Node::Map(entries))
     }
 }
 
-/// Converts the key of a map to a string, as the conversion to JSON does.
-fn key(node: Node) -> Option<String> {
-    match node {
-        Node::Text(text) => Some(text),
-        Node::Bool(b) => Some(b.to_string()),
-        Node::Int(n) => Some(n.to_string()),
-        Node::Float(n) => Some(n.to_string()),
-        Node::Null => Some("null".into()),
-        Node::List(_) | Node::Map(_) => None,
-    }
+fn decode_binary(text: &str) -> Option<String> {
+    String::from_utf8(data_encoding::BASE64_MIME.decode(text.as_bytes()).ok()?).ok()
 }
 
 fn scalar(text: &str) -> Node {
@@ -341,7 +178,7 @@ mod tests {
         assert_eq!(decode(vec![b'a', b'\n', 0xe9]).unwrap_err().line, 2);
     }
 
-    /// Go etcd 3.7.1 accepts these texts.
+    /// Go etcd accepts these texts.
     #[test]
     fn spaces_that_only_yaml_1_2_requires_may_be_missing() {
         for (lax, strict) in [
@@ -355,6 +192,40 @@ mod tests {
         ] {
             assert_eq!(parse(lax).expect(lax).root, parse(strict).unwrap().root, "{lax}");
         }
+    }
+
+    #[test]
+    fn tabs_may_indent_within_brackets_and_quotes() {
+        for (lax, strict) in [
+            ("k: [\n\t\"a\",\n\tb\n\t\tc\n\t]\nl: 1", "k: [a, b c]\n\n\n\n\nl: 1"),
+            ("k:\n  - l: {\r\n\t# it's ]\r\n \tm: [1]\r\n}", "k:\n  - l: {\n\n     m: [1]}"),
+            ("k: \"a,\\\n\tb\n\t\n\tc\"", "k: \"a,b\\nc\""),
+            ("k: |\n  [ \"a\n  \tb\nl: [\n\tc]", "k: \"[ \\\"a\\n\\tb\\n\"\n\n\nl: [c]"),
+        ] {
+            assert_eq!(parse(lax).expect(lax).root, parse(strict).unwrap().root, "{lax}");
+        }
+        assert_eq!(parse("k: [\n\ta]\nl:\n\tm: 1").unwrap_err().line, 4, "a tab indents no block");
+    }
+
+    #[test]
+    fn long_list_may_lack_its_indentation() {
+        let text = format!("k: [\n{}]", "\"a\",\n".repeat(3000));
+        assert_eq!(get(&text, "k"), Node::List(vec![Node::Text("a".into()); 3000]));
+    }
+
+    #[test]
+    fn tag_takes_precedence_over_quotes() {
+        assert_eq!(get("k: !!bool \"false\"", "k"), Node::Bool(false));
+        assert_eq!(get("k: !!int '0x10'", "k"), Node::Int(16));
+        assert_eq!(get("k: !!null ''", "k"), Node::Null);
+        assert_eq!(get("k: !!binary |\n  bTE=\n", "k"), Node::Text("m1".into()));
+    }
+
+    #[test]
+    fn block_ends_with_a_line_break_only_if_the_text_has_one() {
+        assert_eq!(get("é: 1\nk: >\n  a,\n  é", "k"), Node::Text("a, é".into()));
+        assert_eq!(get("k: >\n  a\n", "k"), Node::Text("a\n".into()));
+        assert_eq!(get("k: |\n  a\nl: 1", "k"), Node::Text("a\n".into()));
     }
 
     #[test]

@@ -1,20 +1,10 @@
-//! Parses the policy file. A YAML parser also accepts JSON.
-use std::borrow::Cow;
-
-use saphyr_parser::{Event, Parser, ScalarStyle, StrInput};
+//! Parses the policy file, which is YAML or JSON.
+use golang::yaml::{self, Content, Entry, Scalar, Value};
 
 use super::{Level, Rule};
 
 const EXAMPLE: &str =
     "begin the file with `rules:`, then one `- level: metadata` or `- level: none` for each rule";
-
-/// Reads YAML events, and keeps their line for errors.
-struct Reader<'a> {
-    parser: Parser<'a, StrInput<'a>>,
-    line: usize,
-    /// The first text of the current rule that is probably mistyped, with advice.
-    doubt: Option<String>,
-}
 
 pub(super) fn parse(text: &str, methods: &[&str]) -> Result<Vec<Rule>, String> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
@@ -49,127 +39,99 @@ fn invisible_character(text: &str) -> Option<String> {
 }
 
 fn parse_document(text: &str, methods: &[&str]) -> Result<Vec<Rule>, String> {
-    let mut reader = Reader { parser: Parser::new_from_str(text), line: 1, doubt: None };
-    loop {
-        match reader.next()? {
-            Event::StreamStart | Event::DocumentStart(_) | Event::Nothing => {}
-            Event::MappingStart(..) => break,
-            _ => return Err(reader.error_at_line(&format!("there are no rules; {EXAMPLE}"))),
-        }
-    }
+    let document = yaml::read(text).map_err(|error| at_line(error.line, &error.reason))?;
+    let no_rules = || at_line(document.line, &format!("there are no rules; {EXAMPLE}"));
+    let Content::Map(entries) = &document.root.content else { return Err(no_rules()) };
+
     let mut rules = None;
-    while let Some(key) = reader.key()? {
-        if key != "rules" || rules.is_some() {
-            return Err(reader.error_at_line(&format!("{key:?} is not expected here; {EXAMPLE}")));
+    for entry in entries {
+        if entry.key != "rules" || rules.is_some() {
+            return Err(at_line(entry.line, &format!("{:?} is not expected here; {EXAMPLE}", entry.key)));
         }
-        rules = Some(reader.rules(methods)?);
+        rules = Some(parse_rules(entry, methods)?);
     }
-    loop {
-        match reader.next()? {
-            Event::DocumentEnd | Event::Nothing => {}
-            Event::StreamEnd => return rules.ok_or_else(|| format!("there are no rules; {EXAMPLE}")),
-            _ => return Err(reader.error_at_line("a second document begins; write all rules into the first")),
-        }
+    if let Some(line) = document.rest_line {
+        let text = "text follows the first YAML document, which ends at `---` or at a line that is indented less \
+                    than the first one; write all rules into that document";
+        return Err(at_line(line, text));
+    }
+    rules.ok_or_else(no_rules)
+}
+
+fn at_line(line: usize, text: &str) -> String {
+    format!("line {line}: {text}")
+}
+
+fn parse_rules(entry: &Entry<Value>, methods: &[&str]) -> Result<Vec<Rule>, String> {
+    let Content::List(items) = &entry.value.content else {
+        return Err(at_line(entry.line, "`rules` is a list; begin each rule with `- level:`"));
+    };
+    let mut rules = Vec::new();
+    for (item, number) in items.iter().zip(1..) {
+        let Content::Map(entries) = &item.content else {
+            return Err(at_line(item.line, "a rule begins with `- level: metadata` or `- level: none`"));
+        };
+        let rule = RuleReader::default().rule(entries, item.line, methods);
+        rules.push(rule.map_err(|reason| format!("rule {number}, {reason}"))?);
+    }
+    Ok(rules)
+}
+
+fn parse_level(entry: &Entry<Value>) -> Result<Level, String> {
+    let Content::Scalar(Scalar { text, .. }) = &entry.value.content else {
+        return Err(at_line(entry.line, "write `level: metadata` or `level: none`"));
+    };
+    match text.as_str() {
+        "none" => Ok(Level::None),
+        "metadata" => Ok(Level::Metadata),
+        _ => Err(at_line(entry.line, &format!("level {text:?} is unknown; write `metadata` or `none`"))),
     }
 }
 
-impl<'a> Reader<'a> {
-    fn next(&mut self) -> Result<Event<'a>, String> {
-        match self.parser.next() {
-            Some(Ok((event, span))) => {
-                self.line = span.start.line();
-                if let Event::Scalar(text, _, _, Some(tag)) = &event
-                    && tag.suffix != "str"
-                {
-                    self.note_doubt(text, "its tag is ignored");
-                }
-                Ok(event)
-            }
-            Some(Err(error)) => Err(format!("line {}: {}", error.marker().line(), error.info())),
-            None => Ok(Event::StreamEnd),
-        }
-    }
+/// Reads the parts of one rule.
+#[derive(Default)]
+struct RuleReader {
+    /// The first text that is probably mistyped, with advice.
+    doubt: Option<String>,
+}
 
-    fn error_at_line(&self, text: &str) -> String {
-        format!("line {}: {text}", self.line)
-    }
-
-    /// Returns the next key of a mapping, or `None` at its end.
-    fn key(&mut self) -> Result<Option<Cow<'a, str>>, String> {
-        match self.next()? {
-            Event::Scalar(key, ..) => Ok(Some(key)),
-            Event::MappingEnd => Ok(None),
-            _ => Err(self.error_at_line("a name is expected here, such as `level:`")),
-        }
-    }
-
-    fn rules(&mut self, methods: &[&str]) -> Result<Vec<Rule>, String> {
-        let mut rules = Vec::new();
-        match self.next()? {
-            Event::SequenceStart(..) => {}
-            _ => return Err(self.error_at_line("`rules` is a list; begin each rule with `- level:`")),
-        }
-        loop {
-            match self.next()? {
-                Event::SequenceEnd => return Ok(rules),
-                Event::MappingStart(..) => {
-                    let number = rules.len() + 1;
-                    let rule = self.rule(methods);
-                    rules.push(rule.map_err(|reason| format!("rule {number}, {reason}"))?);
-                }
-                _ => {
-                    return Err(
-                        self.error_at_line("a rule begins with `- level: metadata` or `- level: none`")
-                    );
-                }
-            }
-        }
-    }
-
-    fn rule(&mut self, known: &[&str]) -> Result<Rule, String> {
-        let line = self.line;
-        let (mut level, mut methods, mut keys, mut users) = (None, None, None, None);
-        while let Some(name) = self.key()? {
-            let given_before = match &*name {
-                "level" => level.replace(self.level()?).is_some(),
-                "methods" => methods.replace(self.methods(known)?).is_some(),
-                "keys" => keys.replace(self.read_strings("keys", "[/registry/secrets/]")?).is_some(),
-                "users" => users.replace(self.read_strings("users", "[alice]")?).is_some(),
+impl RuleReader {
+    fn rule(mut self, entries: &[Entry<Value>], line: usize, known: &[&str]) -> Result<Rule, String> {
+        let mut level = None;
+        let mut methods = None;
+        let mut keys = None;
+        let mut users = None;
+        for entry in entries {
+            let name = entry.key.as_str();
+            let given_before = match name {
+                "level" => level.replace(parse_level(entry)?).is_some(),
+                "methods" => methods.replace(self.methods(entry, known)?).is_some(),
+                "keys" => keys.replace(self.texts(entry, "[/registry/secrets/]")?).is_some(),
+                "users" => users.replace(self.texts(entry, "[alice]")?).is_some(),
                 _ => {
                     let text =
                         format!("{name:?} is unknown; a rule has `level`, `methods`, `keys` and `users`");
-                    return Err(self.error_at_line(&text));
+                    return Err(at_line(entry.line, &text));
                 }
             };
             if given_before {
-                return Err(self.error_at_line(&format!("`{name}` is given twice; write one list")));
+                return Err(at_line(entry.line, &format!("`{name}` is given twice; write one list")));
             }
         }
-        let level = level.ok_or_else(|| {
-            format!("line {line}: the level is missing; add `level: metadata` or `level: none`")
-        })?;
+
+        let level = level
+            .ok_or_else(|| at_line(line, "the level is missing; add `level: metadata` or `level: none`"))?;
         Ok(Rule {
             level,
             methods: methods.unwrap_or_default(),
             keys: keys.unwrap_or_default().into_iter().map(String::into_bytes).collect(),
             users: users.unwrap_or_default(),
-            doubt: self.doubt.take(),
+            doubt: self.doubt,
         })
     }
 
-    fn level(&mut self) -> Result<Level, String> {
-        match self.next()? {
-            Event::Scalar(level, ..) if level == "none" => Ok(Level::None),
-            Event::Scalar(level, ..) if level == "metadata" => Ok(Level::Metadata),
-            Event::Scalar(level, ..) => {
-                Err(self.error_at_line(&format!("level {level:?} is unknown; write `metadata` or `none`")))
-            }
-            _ => Err(self.error_at_line("write `level: metadata` or `level: none`")),
-        }
-    }
-
-    fn methods(&mut self, known: &[&str]) -> Result<Vec<String>, String> {
-        let methods = self.read_strings("methods", "[KV/Put, KV/Txn]")?;
+    fn methods(&mut self, entry: &Entry<Value>, known: &[&str]) -> Result<Vec<String>, String> {
+        let methods = self.texts(entry, "[KV/Put, KV/Txn]")?;
         for method in &methods {
             let is_known = match method.strip_suffix("/*") {
                 Some(service) => {
@@ -181,69 +143,74 @@ impl<'a> Reader<'a> {
                 let similar =
                     known.iter().find(|name| name.split('/').any(|part| part.eq_ignore_ascii_case(method)));
                 let example = similar.unwrap_or(&"KV/Put");
-                return Err(self.error_at_line(&format!(
-                    "method {method:?} is unknown; write it as in the log, such as `{example}`, or `KV/*` for all of KV"
-                )));
+                return Err(at_line(
+                    entry.line,
+                    &format!(
+                        "method {method:?} is unknown; write it as in the log, such as `{example}`, or `KV/*` for all of KV"
+                    ),
+                ));
             }
         }
         Ok(methods)
     }
 
     /// Reads a list of texts, or a single text.
-    fn read_strings(&mut self, name: &str, example: &str) -> Result<Vec<String>, String> {
-        let not_a_list_error = |reader: &Reader<'_>| {
-            reader.error_at_line(&format!("`{name}` is a list of texts, such as `{name}: {example}`"))
-        };
-        let mut texts = Vec::new();
-        match self.next()? {
-            Event::Scalar(text, style, ..) if !text.is_empty() || style != ScalarStyle::Plain => {
-                if style == ScalarStyle::Plain && text.contains(',') {
+    fn texts(&mut self, entry: &Entry<Value>, example: &str) -> Result<Vec<String>, String> {
+        let name = &entry.key;
+        let not_a_list =
+            |line| at_line(line, &format!("`{name}` is a list of texts, such as `{name}: {example}`"));
+        let items = match &entry.value.content {
+            Content::Scalar(Scalar { text, is_plain, .. }) if !text.is_empty() || !is_plain => {
+                if *is_plain && text.contains(',') {
                     let advice = format!("write several texts as a list, such as `{name}: [{text}]`");
-                    self.note_doubt(&text, &advice);
+                    self.note_doubt(text, entry.value.line, &advice);
                 }
-                return Ok(vec![self.checked(name, text, style)]);
+                std::slice::from_ref(&entry.value)
             }
-            Event::SequenceStart(..) => {}
-            _ => return Err(not_a_list_error(self)),
-        }
-        loop {
-            match self.next()? {
-                Event::Scalar(text, style, ..) => texts.push(self.checked(name, text, style)),
-                // An empty list would match everything, which is unlikely to be intended.
-                Event::SequenceEnd if !texts.is_empty() => return Ok(texts),
-                _ => return Err(not_a_list_error(self)),
-            }
-        }
-    }
-
-    /// Returns a text, and notes if it has no quotes and is probably mistyped. It would match nothing, and nobody would
-    /// notice that records are missing.
-    fn checked(&mut self, name: &str, text: Cow<'_, str>, style: ScalarStyle) -> String {
-        let advice = if style != ScalarStyle::Plain {
-            return text.into_owned();
-        } else if matches!(&*text, "" | "~") {
-            "it is empty in YAML; remove it".to_owned()
-        } else if let Some(found) = invisible_character(&text) {
-            format!("it {found}")
-        } else if text.starts_with(['“', '„', '”', '‘', '‚', '’', '«', '`']) {
-            "use straight quotes".to_owned()
-        } else if text.contains([';', '，', '、']) || name == "keys" && text.contains(' ') {
-            "separate texts by commas".to_owned()
-        } else if name == "keys" && text.contains('*') {
-            "keys are prefixes, not patterns; remove the `*`".to_owned()
-        } else {
-            return text.into_owned();
+            // An empty list would match everything, which is unlikely to be intended.
+            Content::List(items) if !items.is_empty() => items,
+            _ => return Err(not_a_list(entry.line)),
         };
-        self.note_doubt(&text, &advice);
-        text.into_owned()
+
+        let mut texts = Vec::new();
+        for item in items {
+            let Content::Scalar(scalar) = &item.content else { return Err(not_a_list(item.line)) };
+            if let Some(advice) = mistake(name, scalar) {
+                self.note_doubt(&scalar.text, item.line, &advice);
+            }
+            texts.push(scalar.text.clone());
+        }
+        Ok(texts)
     }
 
-    fn note_doubt(&mut self, text: &str, advice: &str) {
-        let line = self.line;
+    fn note_doubt(&mut self, text: &str, line: usize, advice: &str) {
         self.doubt.get_or_insert_with(|| {
             format!(
                 "takes {text:?} in line {line} literally: {advice}. If this text is meant, write it in quotes"
             )
         });
     }
+}
+
+/// Returns advice if a text of the list `name` is probably mistyped. It would match nothing, and nobody would notice
+/// that records are missing.
+fn mistake(name: &str, Scalar { text, is_plain, tag }: &Scalar) -> Option<String> {
+    let advice = if tag.as_ref().is_some_and(|tag| tag != "str") {
+        "its tag is ignored"
+    } else if !is_plain {
+        return None;
+    } else if matches!(text.as_str(), "" | "~") {
+        "it is empty in YAML; remove it"
+    } else if let Some(found) = invisible_character(text) {
+        return Some(format!("it {found}"));
+    } else if text.starts_with(['“', '„', '”', '‘', '‚', '’', '«', '`']) {
+        "use straight quotes"
+    } else if text.contains([';', '，', '、']) || name == "keys" && text.contains(' ') {
+        "separate texts by commas"
+    } else if name == "keys" && text.contains('*') {
+        "keys are prefixes, not patterns; remove the `*`"
+    } else {
+        return None;
+    };
+    Some(advice.to_owned())
 }

@@ -150,6 +150,26 @@ fn byte_order_mark_and_line_ends_of_windows_are_accepted() {
 }
 
 #[test]
+fn policy_takes_the_yaml_of_the_configuration_file() {
+    let expected =
+        parse("rules: [{level: none, keys: [/a/, /b/]}, {level: metadata, keys: [/a/, /b/]}]").unwrap();
+    for text in [
+        "rules:\n  - level: none\n    keys: [\n      \"/a/\",\n      \"/b/\"\n    ]\n  - {level: metadata, keys: [\n\t/a/,\n\t/b/]}",
+        "rules:\n- {level: none, keys: &both [/a/, /b/]}\n- {level: metadata, keys: *both}\n",
+        "rules:\n- &first {level: none, keys: [/a/, /b/]}\n- {<<: *first, level: metadata}\n",
+        "---\nrules: [{level: none, keys: [/a/, /b/]}, {level: metadata, keys: [/a/, /b/]}]\n---\n",
+    ] {
+        assert_eq!(parse(text).expect(text).rules, expected.rules, "{text}");
+    }
+}
+
+#[test]
+fn names_that_look_like_numbers_or_booleans_keep_their_spelling() {
+    let policy = parse("rules: [{level: none, users: [no, 007, 1e3, null]}]").unwrap();
+    assert_eq!(policy.rules[0].users, ["no", "007", "1e3", "null"]);
+}
+
+#[test]
 fn texts_that_are_probably_mistyped_cause_warnings() {
     let rows = [
         ("keys: [/a/*]", "keys are prefixes, not patterns"),
@@ -231,6 +251,7 @@ fn errors_contain_the_line_and_the_correct_syntax() {
         ),
         ("rules:\n- level: none\n  methods: ['Kv/*']", "method \"Kv/*\" is unknown"),
         ("rules: [", "line "),
+        ("rules: []\n---\nrules: []", "line 3: text follows the first YAML document"),
         ("rules:\n- level:\u{a0}none", "Note that line 2 contains the invisible character U+00A0"),
         ("// Secrets\n{\"rules\": []}", "Note that line 1 is a comment, which must begin with `#`"),
         ("```yaml\nrules: []\n```", "Note that line 1 is a code fence"),

@@ -24,8 +24,8 @@ const LAYERS: &[&[&str]] = &[
     &["bootstrap"],
     &["store"],
     &["mvcc", "wal"],
-    &["backend", "link", "node", "usage"],
-    &["audit", "disk", "golang", "kubestore", "proto", "raft"],
+    &["audit", "backend", "link", "node", "usage"],
+    &["disk", "golang", "kubestore", "proto", "raft"],
 ];
 
 /// Crates, what they must not use even through other crates, and the reason.

@@ -154,7 +154,7 @@ fn policy_of(config: &Audit, paths: &[&'static str]) -> Result<Policy, StartErro
 
 /// Parses a policy for the methods with these paths, and warns about doubtful rules.
 fn parse_policy(bytes: Vec<u8>, file: &str, paths: &[&'static str]) -> Result<Policy, String> {
-    let text = String::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
+    let text = golang::yaml::decode(bytes).ok().filter(|text| !text.contains('\0'));
     let text = text.ok_or("the file is not encoded in UTF-8; save it as UTF-8")?;
     let methods: Vec<&str> = paths.iter().map(|path| short_name(path)).collect();
     let policy = Policy::parse(&text, &methods)?;

@@ -164,16 +164,19 @@ fn error_for_an_invalid_policy_has_its_path_and_line() {
 }
 
 #[test]
-fn policy_in_utf_16_is_refused_with_advice() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let policy = dir.path().join("policy.yaml");
-    for text in ["\u{feff}rules: []", "rules: []"] {
-        fs::write(&policy, text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>())
-            .expect("a file");
-        let error = parse_policy(fs::read(&policy).expect("a file"), "policy.yaml", crate::rpc::PATHS)
-            .expect_err("refused");
-        assert_eq!(error, "the file is not encoded in UTF-8; save it as UTF-8");
-    }
+fn policy_in_utf_16_needs_a_byte_order_mark() {
+    let parse = |text: &str| {
+        parse_policy(
+            text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            "policy.yaml",
+            crate::rpc::PATHS,
+        )
+    };
+    parse("\u{feff}rules: []").expect("a policy");
+    assert_eq!(
+        parse("rules: []").expect_err("refused"),
+        "the file is not encoded in UTF-8; save it as UTF-8"
+    );
 }
 
 #[test]
