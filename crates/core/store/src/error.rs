@@ -198,7 +198,7 @@ pub enum Error {
         what: String,
     },
     /// The file was written by a version that is newer than this one (or the emulated one).
-    #[error("version \"{0}\" is not supported")]
+    #[error("version \"{0}\" is not supported{advice}", advice = downgrade_advice(*.0))]
     UnsupportedStorageVersion(crate::Version),
     /// The storage version cannot be changed yet.
     #[error("cannot migrate storage from {from} to {to}: {reason}")]
@@ -211,11 +211,25 @@ pub enum Error {
         reason: String,
     },
     /// This server is too old for the cluster.
-    #[error("cluster version {cluster} is higher than server version {server}")]
+    #[error("cluster version {cluster} is higher than server version {server}{}", downgrade_advice(*.cluster))]
     ClusterVersionTooHigh {
         /// Version of the cluster.
         cluster: crate::Version,
         /// Version of this server, or the version it emulates.
         server: crate::Version,
     },
+}
+
+/// Returns the sentences that follow the refusal of a version, if no setting makes Balsa accept that version.
+fn downgrade_advice(version: crate::Version) -> String {
+    if version <= crate::Version::V3_7 {
+        return String::new();
+    }
+    format!(
+        ". Balsa opens data of etcd 3.7 and older. If this data is of Go etcd {newer}, downgrade it: run Go etcd {newer} \
+         on it (restore a snapshot with that release's etcdutl first), run 'etcdctl downgrade enable 3.7', and wait until \
+         'etcdctl endpoint status --cluster -w table' shows the storage version 3.7.0 for all members. Then switch to \
+         Balsa, or save a new snapshot",
+        newer = version.short()
+    )
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
-use backend::schema::meta;
+use backend::schema::{cluster, meta};
 use backend::{Backend, Bucket, Committer};
 use bytes::Bytes;
 use mvcc::{CompactProgress, Kv};
@@ -79,6 +79,18 @@ impl Inspection {
 }
 
 impl Store {
+    /// Fails if the database names a version that no Balsa member accepts. Reads no other records.
+    pub fn check_version(backend: &Backend) -> Result<(), Error> {
+        for (bucket, key) in [(Bucket::Meta, meta::STORAGE_VERSION), (Bucket::Cluster, cluster::VERSION)] {
+            let version =
+                backend.get(bucket, key)?.and_then(|value| Version::parse(str::from_utf8(&value).ok()?));
+            if let Some(version) = version.filter(|version| *version > Version::V3_7) {
+                return Err(Error::UnsupportedStorageVersion(version));
+            }
+        }
+        Ok(())
+    }
+
     /// Finds the damage for which [`Store::open`] would refuse a database, without the memory for an index.
     pub fn inspect(mut backend: Backend) -> Result<Inspection, Error> {
         load_tables(&mut backend, 0)?;

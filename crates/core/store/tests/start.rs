@@ -155,7 +155,9 @@ fn files_of_newer_versions_are_rejected() {
     version(&mut backend, "3.8.0");
     drop(backend);
     let error = open(&disk, &Options::default()).err().unwrap();
-    assert_eq!(error.to_string(), "version \"3.8.0\" is not supported");
+    let error = error.to_string();
+    assert!(error.starts_with("version \"3.8.0\" is not supported. "), "{error}");
+    assert!(error.contains("'etcdctl downgrade enable 3.7'"), "{error}");
 
     let disk = MemDisk::new(1);
     let mut backend = open(&disk, &Options::default()).unwrap().into_backend();

@@ -137,7 +137,11 @@ impl Report {
             self.notes.push("the file has no hash: restore it with --skip-hash-check".to_owned());
         }
         self.database(path, flags)?;
-        let inspect = || store::Store::inspect(backend::Backend::open(Arc::new(OsDisk), path, read_only())?);
+        let inspect = || {
+            let backend = backend::Backend::open(Arc::new(OsDisk), path, read_only())?;
+            store::Store::check_version(&backend)?;
+            store::Store::inspect(backend)
+        };
         if self.problems.is_empty()
             && let Err(error) = inspect()
         {

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use backend::{Backend, Options};
+use backend::{Backend, Bucket, Options};
 use cluster::process;
 use disk::OsDisk;
 use serde_json::Value;
@@ -99,6 +99,35 @@ fn files_of_a_member_are_checked_and_printed() {
     std::fs::write(dir.join("changed.log"), text.replacen("key1", "key2", 1)).unwrap();
     let (_, error, code) = try_run(etcdutl(), &["audit", "verify", "changed.log"], dir);
     assert!(code == 1 && error.contains("changed.log") && error.contains("line"), "{error}");
+}
+
+#[test]
+fn data_of_etcd_3_8_is_refused_with_the_way_to_downgrade_it() {
+    let scratch = tempfile::tempdir().unwrap();
+    let dir = scratch.path();
+    let mut cluster = start(&balsa(), 1, dir, &[]);
+    fill(&cluster);
+    cluster.members[0].stop().unwrap();
+    let db = dir.join("m1/member/snap/db");
+    let mut backend = Backend::open(Arc::new(OsDisk), &db, Options::default()).unwrap();
+    backend.put(Bucket::Meta, "storageVersion".into(), "3.8.0".into());
+    backend.put(Bucket::Cluster, "clusterVersion".into(), "3.8.0".into());
+    backend.commit().unwrap();
+    drop(backend);
+    std::fs::copy(&db, dir.join("snapshot.db")).unwrap();
+
+    for command in [
+        "snapshot restore snapshot.db --skip-hash-check --data-dir new",
+        "snapshot restore m1/member/snap/db --skip-hash-check --data-dir new",
+        "salvage m1 --data-dir new",
+        "check snapshot.db",
+        "check m1",
+    ] {
+        let (out, err, code) = try_run(etcdutl(), &Vec::from_iter(command.split(' ')), dir);
+        let printed = out + &err;
+        assert!(code != 0 && printed.contains("'etcdctl downgrade enable 3.7'"), "{command}: {printed}");
+        assert!(!dir.join("new/member").exists(), "{command}");
+    }
 }
 
 #[test]

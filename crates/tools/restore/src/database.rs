@@ -138,6 +138,7 @@ pub fn edit(
     cancel.check()?;
     backend.read().check_buckets().map_err(failed)?;
     observer(Event::CheckFinished);
+    store::Store::check_version(&backend).map_err(|error| Error::content(&options.snapshot, error))?;
     if kind == Kind::File {
         backend = crate::replay::apply(backend, &options.snapshot, log, observer, cancel)?;
     }

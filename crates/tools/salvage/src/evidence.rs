@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use backend::Bucket;
 use backend::bolt::raw::{RawFile, Root};
-use backend::schema::meta;
+use backend::schema::{cluster, meta};
 use bytes::Bytes;
 use disk::Open;
 use replica::{Finding, Findings, Purpose, Reaction, Reading};
 use restore::source::Source;
-use store::{Member, Members};
+use store::{Member, Members, Version};
 
 use crate::replay::Replayed;
 use crate::traces::Traces;
@@ -63,6 +63,21 @@ impl Tree {
             }
         }
         tree
+    }
+
+    /// Fails if a newer etcd has written the tree. A version that only one of its two records names may be damaged.
+    pub fn check_version(&self) -> Result<()> {
+        let version_in = |bucket, name: &[u8]| {
+            let (_, value) = self.table(bucket).0.into_iter().find(|(key, _)| key == name)?;
+            Version::parse(str::from_utf8(&value).ok()?)
+        };
+        let storage = version_in(Bucket::Meta, meta::STORAGE_VERSION);
+        match storage.min(version_in(Bucket::Cluster, cluster::VERSION)) {
+            Some(version) if version > Version::V3_7 => {
+                Err(store::Error::UnsupportedStorageVersion(version).into())
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Returns the undamaged records of a small bucket, and whether these are all.

@@ -90,6 +90,7 @@ impl Input {
 impl Evidence {
     /// Writes the best possible database to `out`, for a restore. It is not synced.
     pub fn salvage(&self, out: &Path) -> Result<Report> {
+        self.trees.first().map(Tree::check_version).transpose()?;
         let mut report = self.write_best(out)?;
         // The result may have other sources than the member's tree. Keys that it has lost keep their worse finding.
         if let Some(tree) = self.trees.iter().find(|tree| Arc::ptr_eq(&tree.file, &self.files[0])) {
