@@ -49,14 +49,14 @@ jobs:
           for suffix in '' -shell; do
             version=${TAG#v}$suffix
             long=$(tar -xOf "balsa-$TAG-linux-amd64$suffix.oci.tar" index.json |
-              jq -r '.manifests[1, 3].annotations["org.opencontainers.image.ref.name"]')
+              jq -r '.manifests[1].annotations["org.opencontainers.image.ref.name"]')
             # kubeadm needs a name that ends in /etcd.
             for image in "ghcr.io/${GH_REPO,,}"{,/etcd}; do
               for arch in amd64 arm64; do
                 skopeo copy "oci-archive:balsa-$TAG-linux-$arch$suffix.oci.tar:$version" "docker://$image:$version-$arch"
               done
               tags=()
-              for tag in "$version" $long; do tags+=(--tag "$image:$tag"); done
+              for tag in "$version" "$long"; do tags+=(--tag "$image:$tag"); done
               # The release has the source code of the shell, which the GPL demands.
               docker buildx imagetools create "${tags[@]}" \
                 --annotation "index:org.opencontainers.image.url=$GITHUB_SERVER_URL/$GH_REPO/releases/tag/$TAG" \

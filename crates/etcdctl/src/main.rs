@@ -1,7 +1,7 @@
-//! The command line client of etcd. Flags, output, error messages and exit codes are those of etcdctl 3.7.1.
+//! The command line client of etcd. Flags, output, error messages and exit codes are those of etcdctl 3.7.5.
 //!
 //! Each command has a file in `cmd/`, each output format one in `print/`. `tests/compare.rs` compares the output with a
-//! recording of etcdctl 3.7.1.
+//! recording of etcdctl 3.7.5.
 // The macros of `cli` replace std's `print!`, `println!`, `eprint!` and `eprintln!`.
 #[macro_use]
 extern crate cli;

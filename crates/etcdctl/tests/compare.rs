@@ -1,5 +1,5 @@
 //! Runs the commands in `script.txt` and compares stdout, stderr and exit codes with `recorded.txt`, which was recorded
-//! with the programs of etcd 3.7.1. All tests use the same loopback addresses, so that member and cluster ids are those
+//! with the programs of etcd 3.7.5. All tests use the same loopback addresses, so that member and cluster ids are those
 //! of the recording. Therefore they run one at a time.
 //!
 //! The commands in `common.txt` are also compared with the etcdctl of the Go etcd that other tests use, usually 3.5.1.
@@ -155,11 +155,6 @@ fn normalize(text: &str) -> String {
     normalized
 }
 
-/// Go's etcdctl 3.7.1 prints the term of a status twice, and 3.7.5 once.
-fn without_second_term(status: &str) -> String {
-    status.replace("\"RaftTerm\" : 2\n\"RaftAppliedIndex\"", "\"RaftAppliedIndex\"")
-}
-
 fn lines(script: &str) -> impl Iterator<Item = &str> {
     script.lines().filter(|line| !line.is_empty() && !line.starts_with('#'))
 }
@@ -175,7 +170,6 @@ fn compare(etcdctl: &Path, etcd: &Path) {
     let commands: Vec<&str> = record.iter().map(|(line, _)| *line).collect();
     assert_eq!(commands, lines(SCRIPT).collect::<Vec<_>>(), "script.txt has changed: record again");
     let server = Server::start(etcd);
-    let is_go = etcdctl != Path::new(env!("CARGO_BIN_EXE_etcdctl"));
     let mut differences = Vec::new();
     for (line, expected) in &record {
         let tries = if line.contains("$T") { &TIMEOUTS[..] } else { &TIMEOUTS[..1] };
@@ -183,9 +177,7 @@ fn compare(etcdctl: &Path, etcd: &Path) {
         let mut result = String::new();
         if !results.any(|next| {
             result = next;
-            let may_lack_term = is_go && line.contains("endpoint status -w fields");
             result.trim_end() == expected.trim_end()
-                || may_lack_term && result.trim_end() == without_second_term(expected).trim_end()
         }) {
             differences.push(format!("$ {line}\n--- recorded\n{expected}\n--- now\n{result}"));
         }

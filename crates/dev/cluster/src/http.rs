@@ -27,7 +27,7 @@ impl Request {
     /// Adds the headers with which a member identifies itself to a peer. The IDs are hexadecimal.
     pub fn peer(self, cluster_id: &str, member_id: &str) -> Request {
         self.headers(&[("X-Etcd-Cluster-ID", cluster_id), ("X-Server-From", member_id)])
-            .headers(&[("X-Server-Version", "3.7.1"), ("X-Min-Cluster-Version", "3.0.0")])
+            .headers(&[("X-Server-Version", "3.7.5"), ("X-Min-Cluster-Version", "3.0.0")])
     }
 
     /// Asks the server to close the connection after the response.

@@ -224,7 +224,7 @@ impl Reference {
     }
 }
 
-/// Replaces the version of the etcd 3.7 in `ETCD_GO` by 3.7.1, which Balsa announces and the recordings have.
+/// Replaces the version of the etcd 3.7 in `ETCD_GO` by 3.7.5, which Balsa announces and the recordings have.
 #[must_use]
 pub fn with_recorded_version(text: &str) -> String {
     static VERSION: OnceLock<Option<String>> = OnceLock::new();
@@ -232,7 +232,7 @@ pub fn with_recorded_version(text: &str) -> String {
         let printed = process::run(process::command(&Reference::from_env()?.etcd).arg("--version")).ok()?;
         printed.split_whitespace().find(|word| word.starts_with("3.7.")).map(str::to_owned)
     });
-    version.as_ref().map_or_else(|| text.to_owned(), |version| text.replace(version, "3.7.1"))
+    version.as_ref().map_or_else(|| text.to_owned(), |version| text.replace(version, "3.7.5"))
 }
 
 /// Installs `packages` from PyPI, without their dependencies, into the directory `name` beside `target_tmpdir`

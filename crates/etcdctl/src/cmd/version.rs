@@ -3,7 +3,7 @@ use crate::command::{Command, DEFAULTS};
 use crate::help;
 
 /// The etcd version with which this tool is compatible.
-pub const VERSION: &str = "3.7.1";
+pub const VERSION: &str = "3.7.5";
 const API_VERSION: &str = "3.7";
 
 pub static COMMAND: Command = Command {

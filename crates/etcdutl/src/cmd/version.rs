@@ -3,7 +3,7 @@
 use crate::Command;
 
 /// The version of etcd that this tool corresponds to.
-const VERSION: &str = "3.7.1";
+const VERSION: &str = "3.7.5";
 const API_VERSION: &str = "3.7";
 
 pub static COMMAND: Command = Command {

@@ -152,7 +152,7 @@ impl Engine {
         self.cluster_id
     }
 
-    /// Version that this member announces: "3.7.1" unless it is configured to emulate another release.
+    /// Version that this member announces: "3.7.5" unless it is configured to emulate another release.
     #[inline]
     pub fn version(&self) -> &'static str {
         self.version

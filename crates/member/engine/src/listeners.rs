@@ -161,9 +161,7 @@ fn acceptor(config: &Config, urls: &[Url], role: Role) -> Result<Option<Arc<Acce
     let acceptor = acceptor.inspect_err(|error| {
         let lacks_suite = *error.kind() == tls::ErrorKind::NoSuiteForHttp2;
         let error = error.to_string();
-        if lacks_suite {
-            log::error!("Configure https server failed", "error" = &error);
-        } else if config.enable_grpc_gateway {
+        if config.enable_grpc_gateway && !lacks_suite {
             log::error!("registerGateway failed", "error" = &error);
         }
         log::error!("setting up serving from embedded etcd failed.", "error" = error);

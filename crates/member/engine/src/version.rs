@@ -6,9 +6,9 @@ use store::Version;
 /// Returns the version that the member announces.
 pub fn announced_version(config: &Config) -> &'static str {
     match config.emulated_version {
-        EmulatedVersion::V3_5 => "3.5.33",
-        EmulatedVersion::V3_6 => "3.6.14",
-        EmulatedVersion::V3_7 => "3.7.1",
+        EmulatedVersion::V3_5 => "3.5.37",
+        EmulatedVersion::V3_6 => "3.6.18",
+        EmulatedVersion::V3_7 => settings::ETCD_VERSION,
     }
 }
 

@@ -1,7 +1,7 @@
 //! The versions that a member reports.
 
 /// The etcd version that this program is compatible with.
-pub const ETCD_VERSION: &str = "3.7.1";
+pub const ETCD_VERSION: &str = "3.7.5";
 /// Version of Balsa.
 pub const BALSA_VERSION: &str = env!("CARGO_PKG_VERSION");
 /// Commit from which the program was built.

@@ -70,7 +70,7 @@ fn invalid_requests_have_the_same_responses_as_in_etcd() {
     case("GET", "/raft/stream/other/abc", valid_headers(), b"", "404", "invalid path");
     case("GET", "/raft/stream/message/xyz", valid_headers(), b"", "404", "invalid from");
     let head = case("GET", "/raft/stream/msgapp/abc", valid_headers(), b"", "404", "error sender not found");
-    assert!(head.contains("x-server-version: 3.7.1"), "{head}");
+    assert!(head.contains("x-server-version: 3.7.5"), "{head}");
 
     case("GET", "/raft/snapshot", valid_headers(), b"", "405", "Method Not Allowed");
     case("POST", "/raft/snapshot", peer_headers("1"), b"", "412", "cluster ID mismatch");
@@ -376,7 +376,7 @@ fn stream_without_keep_alives_is_closed_after_raft_read_timeout() {
         if !request[..len].starts_with(b"GET /raft/stream/message/") {
             continue;
         }
-        let head = b"HTTP/1.1 200 OK\r\nX-Server-Version: 3.7.1\r\nTransfer-Encoding: chunked\r\n\r\n";
+        let head = b"HTTP/1.1 200 OK\r\nX-Server-Version: 3.7.5\r\nTransfer-Encoding: chunked\r\n\r\n";
         let from = Instant::now();
         stream.write_all(head).unwrap();
         assert_eq!(stream.read(&mut request).expect("the end of the stream"), 0);

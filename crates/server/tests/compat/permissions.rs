@@ -549,6 +549,11 @@ fn permissions_of_go_etcd_match_the_table() {
 async fn start_with_auth(dir: &Path, flag: &str) -> (Member, Connection) {
     let member = Member::start(&balsa(), &dir.join("d"), Ports::free(), &["--unsafe-no-fsync", flag]);
     let connection = Connection::open(member.ports.client).await;
+    enable_auth(&connection).await;
+    (member, connection)
+}
+
+async fn enable_auth(connection: &Connection) {
     let options = Some(UserAddOptions { no_password: true });
     let root = pb::AuthUserAddRequest { name: "root".into(), options, ..Default::default() };
     let granted = pb::AuthUserGrantRoleRequest { user: "root".into(), role: "root".into() };
@@ -559,7 +564,6 @@ async fn start_with_auth(dir: &Path, flag: &str) -> (Member, Connection) {
     ] {
         connection.unary::<Raw>(path, None, &Raw(request)).await.expect(path);
     }
-    (member, connection)
 }
 
 #[tokio::test]
@@ -598,4 +602,41 @@ async fn only_permitted_writes_raise_the_nospace_alarm() {
     );
     let health = crate::harness::http_get(member.ports.client, "/health").expect("a response");
     assert!(health.contains("\"health\":\"true\""), "no alarm: {health}");
+}
+
+#[tokio::test]
+async fn explicit_empty_range_end_selects_one_key() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let member = Member::start(&balsa(), &dir.path().join("d"), Ports::free(), &["--unsafe-no-fsync"]);
+    let connection = Connection::open(member.ports.client).await;
+    for key in ["a", "b"] {
+        let put = pb::PutRequest { key: key.into(), ..Default::default() };
+        connection.unary::<Raw>("/etcdserverpb.KV/Put", None, &put).await.expect("a put");
+    }
+
+    // Field 1 is the key, and field 2 is the range end, which encoders omit if it is empty.
+    let request = Raw(vec![0x0a, 1, b'a', 0x12, 0]);
+    let read = connection.unary::<pb::RangeResponse>("/etcdserverpb.KV/Range", None, &request).await;
+    assert_eq!(read.expect("a get").count, 1);
+    let deleted =
+        connection.unary::<pb::DeleteRangeResponse>("/etcdserverpb.KV/DeleteRange", None, &request).await;
+    assert_eq!(deleted.expect("a delete").deleted, 1);
+}
+
+#[tokio::test]
+async fn permissions_are_checked_during_an_alarm() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let member = Member::start(&balsa(), &dir.path().join("d"), Ports::free(), &["--unsafe-no-fsync"]);
+    let connection = Connection::open(member.ports.client).await;
+    let action = pb::alarm_request::AlarmAction::Activate.into();
+    let raised = pb::AlarmRequest { action, member_id: 1, alarm: pb::AlarmType::Nospace.into() };
+    connection.unary::<Raw>("/etcdserverpb.Maintenance/Alarm", None, &raised).await.expect("an alarm");
+    enable_auth(&connection).await;
+
+    let delete = pb::DeleteRangeRequest { key: "k".into(), ..Default::default() };
+    let response = connection.unary::<Raw>("/etcdserverpb.KV/DeleteRange", None, &delete).await;
+    assert_eq!(
+        response.map(|_| ()),
+        Err(CallStatus { code: 3, text: "etcdserver: user name is empty".into() })
+    );
 }

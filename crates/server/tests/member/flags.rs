@@ -462,7 +462,7 @@ fn version_and_help_exit_with_status_0() {
     for flag in ["--version", "-version"] {
         let (code, out, err) = run_to_exit(&[flag], &[]);
         let lines: Vec<&str> = out.lines().collect();
-        assert!(code == Some(0) && err.is_empty() && lines[0] == "etcd Version: 3.7.1", "{out}{err}");
+        assert!(code == Some(0) && err.is_empty() && lines[0] == "etcd Version: 3.7.5", "{out}{err}");
         assert!(lines[1].starts_with("Git SHA: ") && lines[2].starts_with("Go Version: "), "{out}");
         assert!(lines[3].starts_with("Go OS/Arch: linux/"), "{out}");
     }

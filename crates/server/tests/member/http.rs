@@ -32,7 +32,7 @@ fn http_responses_are_those_of_etcd() {
 
     let (status, headers, body) = request(member.ports.client, "GET", "/version");
     assert_eq!(
-        (status.as_str(), body.starts_with(r#"{"etcdserver":"3.7.1","etcdcluster":""#)),
+        (status.as_str(), body.starts_with(r#"{"etcdserver":"3.7.5","etcdcluster":""#)),
         (ok, true),
         "{body}"
     );

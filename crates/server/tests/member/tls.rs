@@ -416,9 +416,6 @@ fn check_start(etcd: &Path, [flags, messages, error]: [&str; 3]) {
     let status = or_fail(server.process.wait_exit(WAIT_MAX)).code();
     let (log, error) = (server.log(), with_ports(error, server.ports));
     let mut found = log.iter().filter(|line| line["error"] == error).filter_map(|line| line["msg"].as_str());
-    // etcd 3.7.1 logs this line, and 3.7.5 does not.
-    let messages =
-        if server.is_go { messages.trim_start_matches("Configure https server failed, ") } else { messages };
     let is_logged = messages.split(", ").all(|message| found.any(|found| found == message));
     assert!(
         status == Some(1) && is_logged,

@@ -17,10 +17,7 @@ const PROGRAMS: [&str; 3] = ["etcd", "etcdctl", "etcdutl"];
 pub const NON_ROOT: &str = "65532";
 
 /// The version of etcd that the programs report.
-pub const ETCD_VERSION: &str = "3.7.1";
-
-/// The newest release of etcd with which the recordings and the random test agree (docs/releasing.md).
-const COMPARED_VERSION: &str = "3.7.5";
+pub const ETCD_VERSION: &str = "3.7.5";
 
 /// What tells the two images apart.
 struct Variant {
@@ -38,21 +35,19 @@ const SHELL: Variant = Variant {
 };
 
 impl Variant {
-    /// Returns the tags that etcd's operator and kubeadm need, because they read a tag as the version of etcd. The
-    /// operator takes the first for a downgrade from a later patch release.
-    fn long_tags(&self) -> [String; 2] {
-        [ETCD_VERSION, COMPARED_VERSION].map(|etcd| format!("{etcd}-balsa.{VERSION}{}", self.suffix))
+    /// Returns the tag that etcd's operator and kubeadm need, because they read a tag as the version of etcd.
+    fn long_tag(&self) -> String {
+        format!("{ETCD_VERSION}-balsa.{VERSION}{}", self.suffix)
     }
 
-    fn tags(&self) -> [String; 3] {
-        let [reported, compared] = self.long_tags();
-        [format!("{VERSION}{}", self.suffix), reported, compared]
+    fn tags(&self) -> [String; 2] {
+        [format!("{VERSION}{}", self.suffix), self.long_tag()]
     }
 
-    /// Returns the names for kubeadm, which appends `/etcd` to a repository. No registry can serve another image under
-    /// them.
-    fn kubeadm_names(&self) -> [String; 2] {
-        self.long_tags().map(|tag| format!("localhost/balsa/etcd:{tag}"))
+    /// Returns the name for kubeadm, which appends `/etcd` to a repository. No registry can serve another image under
+    /// it.
+    fn kubeadm_name(&self) -> String {
+        format!("localhost/balsa/etcd:{}", self.long_tag())
     }
 }
 
@@ -138,7 +133,7 @@ fn write_image(build: &Build<'_>, variant: &Variant, layers: &[Layer]) -> Result
     // `docker load` reads this file instead of the index.
     let path = |blob: &Value| blob_path(blob["digest"].as_str().unwrap_or_default());
     let mut names = variant.tags().map(|tag| format!("balsa:{tag}")).to_vec();
-    names.extend(variant.kubeadm_names());
+    names.push(variant.kubeadm_name());
     let layers: Vec<String> = layers.iter().map(path).collect();
     let docker = json!([{"Config": path(&config), "RepoTags": names, "Layers": layers}]);
     write(layout.join("manifest.json"), docker.to_string())?;
@@ -148,10 +143,9 @@ fn write_image(build: &Build<'_>, variant: &Variant, layers: &[Layer]) -> Result
 
 /// Returns the index of the archive, which lists the manifest once for each name.
 fn index(variant: &Variant, manifest: &Value) -> Value {
-    let [short, reported, compared] =
-        variant.tags().map(|tag| (format!("docker.io/library/balsa:{tag}"), tag));
-    let [kubeadm_reported, kubeadm_compared] = variant.kubeadm_names().map(|name| (name.clone(), name));
-    let manifests = [short, reported, kubeadm_reported, compared, kubeadm_compared].map(|(name, tag)| {
+    let [short, long] = variant.tags().map(|tag| (format!("docker.io/library/balsa:{tag}"), tag));
+    let kubeadm = (variant.kubeadm_name(), variant.kubeadm_name());
+    let manifests = [short, long, kubeadm].map(|(name, tag)| {
         let mut tagged = manifest.clone();
         tagged["annotations"] = json!({
             "org.opencontainers.image.ref.name": tag,
@@ -202,18 +196,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn image_has_tags_for_the_reported_and_the_compared_version() {
+    fn image_has_one_long_tag_with_the_reported_version() {
         let reported = include_str!("../../../../member/settings/src/version.rs");
         assert!(reported.contains(&format!("ETCD_VERSION: &str = {ETCD_VERSION:?}")));
         let index = index(&DEFAULT, &json!({}));
-        for (at, version) in [(1, ETCD_VERSION), (3, COMPARED_VERSION)] {
-            let tag = format!("{version}-balsa.{VERSION}");
-            assert_eq!(index["manifests"][at]["annotations"]["org.opencontainers.image.ref.name"], tag);
-            assert_eq!(
-                index["manifests"][at + 1]["annotations"]["io.containerd.image.name"],
-                format!("localhost/balsa/etcd:{tag}")
-            );
-            assert!(include_str!("../../../../../docs/install.md").contains(&tag), "{tag}");
-        }
+        let tag = format!("{ETCD_VERSION}-balsa.{VERSION}");
+        assert_eq!(index["manifests"].as_array().map(Vec::len), Some(3));
+        assert_eq!(index["manifests"][1]["annotations"]["org.opencontainers.image.ref.name"], tag);
+        assert_eq!(
+            index["manifests"][2]["annotations"]["io.containerd.image.name"],
+            format!("localhost/balsa/etcd:{tag}")
+        );
+        assert!(include_str!("../../../../../docs/install.md").contains(&tag), "{tag}");
     }
 }

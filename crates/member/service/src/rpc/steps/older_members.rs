@@ -1,7 +1,7 @@
 //! Keeps a request that this member would refuse out of the log, while an older Go etcd may be in the cluster.
 //!
 //! Those releases execute some such entries. They check less of a txn, skip the gets of another member's client, and
-//! 3.5 checks no permissions during NOSPACE.
+//! those before 3.5.36 check no permissions during NOSPACE.
 
 use engine::AuthInfo;
 use engine::status::{self, OrStatus, Status};
