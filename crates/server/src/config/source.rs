@@ -162,7 +162,7 @@ impl Parsed {
                 continue;
             }
             self.given.insert(flag.name);
-            let redacted = redacted_value(&name, value);
+            let redacted = redacted_flag_value(flag, value);
             self.log_lines.push(log::line!(Info, logger: "", "recognized and used environment variable",
                 "variable-name" = name, "variable-value" = redacted));
         }
@@ -178,7 +178,7 @@ impl Parsed {
     ) -> Result<(), Line> {
         let shadowed: BTreeSet<String> =
             by_argument.iter().filter_map(|n| flags_list::find(n)).map(|f| f.env()).collect();
-        for (name, value) in env {
+        for (name, _) in env {
             if used.contains(name) {
                 continue;
             }
@@ -188,8 +188,9 @@ impl Parsed {
                     "environment-variable" = name));
             }
             if name.starts_with("ETCD_") {
+                // Unlike Go etcd, omit the value. Clients and scripts keep passwords in such variables.
                 self.log_lines.push(log::line!(Warn, logger: "", "unrecognized environment variable",
-                    "environment-variable" = format!("{name}={}", redacted_value(name, value))));
+                    "environment-variable" = name));
             }
         }
         Ok(())
@@ -286,30 +287,7 @@ pub(super) fn without_secrets(args: &[String]) -> Vec<String> {
     redacted.collect()
 }
 
-/// Returns the value of a variable without secrets. Some container images set secret variables of their own.
-fn redacted_value(name: &str, value: &str) -> String {
-    const SECRET: [&str; 5] = ["PASS", "SECRET", "TOKEN", "CREDENTIAL", "PRIVATE"];
-    match flags_list::sorted().iter().find(|flag| flag.env() == name) {
-        Some(flag) => redacted_flag_value(flag, value),
-        None if SECRET.iter().any(|part| name.contains(part)) => REMOVED.to_owned(),
-        None => without_passwords(value),
-    }
-}
-
 /// Returns the value of a flag without secrets.
 pub(super) fn redacted_flag_value(flag: &Flag, value: &str) -> String {
     if flag.is_secret() && !value.is_empty() { REMOVED.to_owned() } else { without_passwords(value) }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn values_of_variables_with_secret_names_are_removed() {
-        assert_eq!(redacted_value("ETCD_OTHER_PASSWORD", "s3cret"), REMOVED);
-        assert_eq!(redacted_value("ETCD_DISCOVERY_PASSWORD", "s3cret"), REMOVED);
-        assert_eq!(redacted_value("ETCD_AUTH_TOKEN", "simple"), "simple");
-        assert_eq!(redacted_value("ETCD_FOO", "b"), "b");
-    }
 }

@@ -183,8 +183,8 @@ fn environment_variables_set_flags_and_unknown_ones_are_reported() {
     assert!(find(
         r#""recognized and used environment variable","variable-name":"ETCD_NAME","variable-value":"a"}"#
     ));
-    assert!(find(r#""unrecognized environment variable","environment-variable":"ETCD_FOO=b"}"#));
-    assert!(find(r#""environment-variable":"ETCD_ENABLE_V2="}"#));
+    assert!(find(r#""unrecognized environment variable","environment-variable":"ETCD_FOO"}"#));
+    assert!(find(r#""environment-variable":"ETCD_ENABLE_V2"}"#));
     assert!(!lines.iter().any(|l| l.contains("X=y")));
 }
 
@@ -444,7 +444,7 @@ fn version_starts_with_the_lines_of_etcd() {
     assert_eq!(exit.status, 0);
     let keys: Vec<_> = exit.stdout.lines().filter_map(|l| l.split(": ").next()).collect();
     assert_eq!(keys, ["etcd Version", "Git SHA", "Go Version", "Go OS/Arch", "Balsa Version"]);
-    assert_eq!(exit.stdout.lines().next(), Some("etcd Version: 3.7.1"));
+    assert_eq!(exit.stdout.lines().next(), Some("etcd Version: 3.7.5"));
 }
 
 #[test]
