@@ -1,4 +1,6 @@
 //! Parses the value of a flag or an environment variable.
+use std::collections::BTreeSet;
+
 use golang::{NumberError, Url, quote};
 
 use super::EmulatedVersion;
@@ -64,7 +66,24 @@ pub(super) fn origins(text: &str) -> Result<Vec<String>, String> {
     if text == "*" {
         return Ok(vec!["*".into()]);
     }
-    Ok(Url::parse_list(text)?.iter().map(ToString::to_string).collect())
+    let origins = text.split(',').map(origin).collect::<Result<BTreeSet<String>, String>>()?;
+    Ok(origins.into_iter().collect())
+}
+
+/// Parses the origin of a web page as Go etcd does. An extension or a desktop program has another scheme, and no port.
+fn origin(text: &str) -> Result<String, String> {
+    let is_of_program = |scheme: &str| {
+        let is_scheme = scheme.starts_with(|c: char| c.is_ascii_alphabetic());
+        is_scheme && !["http", "https", "unix", "unixs"].contains(&scheme.to_ascii_lowercase().as_str())
+    };
+    let text = text.trim();
+    match text.split_once("://") {
+        Some((scheme, host)) if is_of_program(scheme) && host.contains('/') => {
+            Err(format!("URL must not contain a path: {text}"))
+        }
+        Some((scheme, _)) if is_of_program(scheme) => Ok(text.to_owned()),
+        _ => Ok(Url::parse(text)?.to_string()),
+    }
 }
 
 pub(super) fn set_emulated_version(draft: &mut Draft, text: &str) -> Result<(), String> {

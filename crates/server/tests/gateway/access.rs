@@ -43,6 +43,55 @@ async fn foreign_page_is_refused_while_authentication_is_off() {
 }
 
 #[tokio::test]
+async fn listed_extension_or_desktop_program_is_admitted() {
+    let flags = ["--cors=chrome-extension://abcdef,app://.,https://app.test:443"];
+    for gateway in gateways(&[Plain], &flags).filter(|gateway| !gateway.is_go) {
+        for origin in ["chrome-extension://abcdef", "app://.", "https://app.test"] {
+            let mut exchange = gateway.endpoint.send("GET", "/version", &[("Origin", origin)], b"").await;
+            let head = exchange.head().await;
+            assert_eq!((head.status, head.header("access-control-allow-origin")), (200, origin));
+        }
+        for origin in ["chrome-extension://other", "http://abcdef", "null"] {
+            assert_eq!(status_of_page(&gateway.endpoint, origin).await, 403, "{origin}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn rebound_page_reads_nothing_while_proxies_and_programs_are_served() {
+    const BROWSER: &str = "Mozilla/5.0";
+    const PROGRAM: &str = "Go-http-client/1.1";
+    const STREAM: &str = "/raft/stream/msgapp/1";
+
+    let flags = ["--advertise-client-urls=http://etcd.test:2379"];
+    for gateway in gateways(&[Plain], &flags).filter(|gateway| !gateway.is_go) {
+        let client = gateway.member.ports.client;
+        let peer = gateway.member.ports.peer;
+        // A host that ends with a colon gets the port of the listener. The others are those of a proxy.
+        let requests = [
+            (client, "/debug/vars", "page.test:", BROWSER, true),
+            (client, "/metrics", "page.test:", BROWSER, true),
+            (client, "/metrics", "alias.test:", PROGRAM, false),
+            (client, "/metrics", "proxy.test", BROWSER, false),
+            (client, "/metrics", "etcd.test:", BROWSER, false),
+            (client, "/metrics", "localhost:", BROWSER, false),
+            (peer, "/members", "page.test:", BROWSER, true),
+            (peer, STREAM, "page.test:", PROGRAM, true),
+            (peer, STREAM, "tunnel.test:1", BROWSER, true),
+            (peer, STREAM, "upstream", PROGRAM, false),
+            (peer, STREAM, "127.0.0.1:", PROGRAM, false),
+            (peer, "/members", "alias.test:", PROGRAM, false),
+        ];
+        for (port, path, host, agent, is_refused) in requests {
+            let host = if host.ends_with(':') { format!("{host}{port}") } else { host.to_owned() };
+            let headers = [("Host", host.as_str()), ("User-Agent", agent)];
+            let status = status_of_get(&Endpoint::plain(port), path, &headers).await;
+            assert_eq!(status == 421, is_refused, "{status} for {agent} at {host}{path}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn only_an_explicit_star_admits_all_pages() {
     for (flags, status) in [(&[][..], 403), (&["--cors=*"], 200)] {
         for gateway in gateways(&[Plain], flags).filter(|gateway| !gateway.is_go) {

@@ -2,7 +2,7 @@
 //! certificates. Unlike Go etcd, a member without authentication refuses foreign origins, and a common name does not
 //! block a login by password.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 
 use golang::Url;
 use grpc::listener::Client;
@@ -10,6 +10,7 @@ use grpc::response_body::Body;
 use http::{HeaderMap, HeaderValue, Response, StatusCode, Uri, header};
 use settings::Config;
 
+use super::host::{Host, is_loopback};
 use super::{gateway, text_response};
 use crate::member::Member;
 
@@ -22,17 +23,25 @@ pub fn refusal(member: &Member, headers: &HeaderMap, path: &str, client: &Client
     if is_foreign(config, headers, &client.local) && !member.store().is_auth_enabled() {
         return Some(foreign_origin(headers));
     }
+
+    let is_call = config.enable_grpc_gateway && path.starts_with(gateway::PREFIX);
+    // With TLS, the certificate of the server prevents DNS rebinding.
     if !client.is_encrypted {
-        // This prevents DNS rebinding. With TLS, the certificate of the server does.
-        let (allowed, host) = (&config.host_whitelist, host_of(headers));
-        let is_host = |name: &String| name.trim_matches(['[', ']']) == host.trim_matches(['[', ']']);
-        let is_allowed = allowed.is_empty() || allowed.iter().any(|name| name == "*" || is_host(name));
-        return (!is_allowed).then(|| misdirected(host));
+        let host = Host::of(headers);
+        let allowed = &config.host_whitelist;
+        let is_allowed = allowed.is_empty() || allowed.iter().any(|name| name == "*" || host.is(name));
+        // A call has an origin, or needs a login. The other paths are read with GET.
+        let is_rebound = !is_call
+            && is_browser(headers)
+            && !admits_all_pages(config)
+            && host.names_loopback_listener(&client.local)
+            && !host.is_known(member);
+        return (!is_allowed || is_rebound).then(|| misdirected(host.name));
     }
+
     let has_common_name = client.certificate.as_ref().is_some_and(|cert| !cert.common_name.is_empty());
     let expects_login =
         has_common_name && config.client_tls.client_cert_auth && member.store().is_auth_enabled();
-    let is_call = config.enable_grpc_gateway && path.starts_with(gateway::PREFIX);
     (expects_login && is_call && !gateway::has_credentials(headers, path)).then(|| {
         let text = "CommonName of client sending a request against gateway will be ignored and not used as expected\n";
         text_response(StatusCode::BAD_REQUEST, text)
@@ -40,15 +49,37 @@ pub fn refusal(member: &Member, headers: &HeaderMap, path: &str, client: &Client
 }
 
 /// Returns the response to a request of a web page to the peer port, which no login protects. Members send no origin.
-pub fn peer_refusal(headers: &HeaderMap) -> Option<Response<Body>> {
-    let text = "the peer port serves no web pages; use a client URL\n";
-    headers.contains_key(header::ORIGIN).then(|| text_response(StatusCode::FORBIDDEN, text))
+pub fn peer_refusal(
+    member: &Member,
+    headers: &HeaderMap,
+    path: &str,
+    client: &Client,
+) -> Option<Response<Body>> {
+    if headers.contains_key(header::ORIGIN) {
+        return Some(text_response(
+            StatusCode::FORBIDDEN,
+            "the peer port serves no web pages; use a client URL\n",
+        ));
+    }
+
+    let host = Host::of(headers);
+    // A page can replace the `User-Agent`, but cannot remove `Accept-Language`.
+    let is_page = is_browser(headers) || headers.contains_key(header::ACCEPT_LANGUAGE);
+    // A new member asks for these under the names in its own settings. All other requests go to a stored peer URL.
+    let is_public = matches!(path, "/members" | "/version");
+    let may_be_page = is_page || !is_public && host.names_loopback_listener(&client.local);
+    let is_rebound = !client.is_encrypted && may_be_page && !host.is_known(member);
+    is_rebound.then(|| misdirected(host.name))
+}
+
+fn is_browser(headers: &HeaderMap) -> bool {
+    headers.get(header::USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Mozilla/"))
 }
 
 /// Browsers send `Origin` with each POST and each WebSocket. `local` is the address that the request has reached.
 fn is_foreign(config: &Config, headers: &HeaderMap, local: &str) -> bool {
     let Some(origin) = headers.get(header::ORIGIN) else { return false };
-    if config.cors.iter().any(|listed| listed == "*") {
+    if admits_all_pages(config) || is_listed(config, origin) {
         return false;
     }
     // Local files and sandboxed frames have the origin `null`, which parses as a host.
@@ -57,22 +88,23 @@ fn is_foreign(config: &Config, headers: &HeaderMap, local: &str) -> bool {
         [&config.advertise_client_urls, &config.listen_client_urls, &config.listen_client_http_urls]
             .into_iter()
             .flatten();
-    let is_known = is_loopback(origin.host().unwrap_or_default())
-        || is_listed(config, &origin)
-        || own_urls.any(|url| is_same_address(url, &origin));
+    let is_known =
+        is_loopback(origin.host().unwrap_or_default()) || own_urls.any(|url| is_same_address(url, &origin));
     !is_known && !is_websocket_library(headers, &origin, local)
 }
 
-fn is_loopback(host: &str) -> bool {
-    let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
-    host == "localhost"
-        || host.ends_with(".localhost")
-        || address.is_ok_and(|ip| ip.to_canonical().is_loopback())
+fn admits_all_pages(config: &Config) -> bool {
+    config.cors.iter().any(|listed| listed == "*")
 }
 
-fn is_listed(config: &Config, origin: &Uri) -> bool {
-    let mut listed = config.cors.iter().filter_map(|url| Url::parse(url).ok());
-    listed.any(|url| url.scheme.is_secure() == is_secure(origin) && is_same_address(&url, origin))
+/// Returns whether `--cors` names an origin. That of an extension or a desktop program is no URL, and must be equal.
+fn is_listed(config: &Config, origin: &HeaderValue) -> bool {
+    config.cors.iter().any(|listed| match Url::parse(listed) {
+        Ok(url) => Uri::try_from(origin.as_bytes()).is_ok_and(|origin| {
+            url.scheme.is_secure() == is_secure(&origin) && is_same_address(&url, &origin)
+        }),
+        Err(_) => listed.as_bytes().eq_ignore_ascii_case(origin.as_bytes()),
+    })
 }
 
 fn is_secure(origin: &Uri) -> bool {
@@ -88,20 +120,9 @@ fn is_same_address(url: &Url, origin: &Uri) -> bool {
 /// Some libraries send their own target as the origin. So does a page after DNS rebinding, but it comes from a browser,
 /// and is the only reason to reach a loopback address under a foreign name.
 fn is_websocket_library(headers: &HeaderMap, origin: &Uri, local: &str) -> bool {
-    let is_browser =
-        headers.get(header::USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Mozilla/"));
     let is_local = local.parse().is_ok_and(|local: SocketAddr| local.ip().to_canonical().is_loopback());
-    let is_own_target = origin.host().is_some_and(|host| host.eq_ignore_ascii_case(host_of(headers)));
-    gateway::is_websocket(headers) && is_own_target && !is_browser && !is_local
-}
-
-/// Returns the host of a request without its port.
-fn host_of(headers: &HeaderMap) -> &str {
-    let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or("");
-    match host.rsplit_once(':') {
-        Some((name, port)) if port.bytes().all(|b| b.is_ascii_digit()) => name,
-        _ => host,
-    }
+    let is_own_target = origin.host().is_some_and(|host| host.eq_ignore_ascii_case(Host::of(headers).name));
+    gateway::is_websocket(headers) && is_own_target && !is_browser(headers) && !is_local
 }
 
 /// Browsers do not show the text to the page, so it is logged too.
@@ -124,14 +145,11 @@ fn misdirected(host: &str) -> Response<Body> {
 
 /// Returns the value of `Access-Control-Allow-Origin`, if `--cors` permits the origin of a request.
 pub fn allowed_origin(member: &Member, headers: &HeaderMap) -> Option<HeaderValue> {
-    let allowed = &member.config().cors;
-    if allowed.is_empty() || allowed.iter().any(|origin| origin == "*") {
+    let config = member.config();
+    if config.cors.is_empty() || admits_all_pages(config) {
         return Some(HeaderValue::from_static("*"));
     }
-    let is_allowed = |origin: &&HeaderValue| {
-        Uri::try_from(origin.as_bytes()).is_ok_and(|origin| is_listed(member.config(), &origin))
-    };
-    headers.get(header::ORIGIN).filter(is_allowed).cloned()
+    headers.get(header::ORIGIN).filter(|origin| is_listed(config, origin)).cloned()
 }
 
 /// Adds the headers that let a page of `origin` read the response.

@@ -1,6 +1,7 @@
 //! HTTP endpoints that are not gRPC, and the services of the listeners.
 
 mod access;
+mod host;
 mod gateway;
 mod health;
 mod metrics;

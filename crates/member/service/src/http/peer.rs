@@ -40,7 +40,8 @@ async fn handle(
     request: Request<Incoming>,
     connection: &Arc<Http1Connection>,
 ) -> Response<Body> {
-    if let Some(refusal) = super::access::peer_refusal(request.headers()) {
+    let path = request.uri().path();
+    if let Some(refusal) = super::access::peer_refusal(member, request.headers(), path, &connection.client) {
         return refusal;
     }
     match request.uri().path() {
