@@ -157,6 +157,8 @@ fn keys_of_the_v2_api_in_the_log_or_in_a_snapshot_are_dropped_only_on_request() 
         old.stop();
         std::fs::remove_file(data.with_extension("log")).expect("the log of Go etcd");
         let etcdutl = ::cluster::reference::etcdutl(etcdctl());
+        // An operator may use the stop for a defragmentation.
+        assert_eq!(run(&etcdutl, &["defrag", "--data-dir", &data.display().to_string()], "").code, Some(0));
         let checked = run(&etcdutl, &["check", &data.display().to_string()], "");
         assert_eq!(String::from_utf8_lossy(&checked.out).contains("keys of the v2 API"), writes_key);
 

@@ -59,8 +59,13 @@ pub fn mention_better_source(path: &Path) {
 
 /// Opens a bolt file for writing. Waits up to `--timeout` for its lock.
 pub fn open(path: &Path, flags: &Flags) -> Result<Backend, Failure> {
-    // The member's quota is unknown, so a defragmentation must not spend space on checksums.
-    let options = Options { quota_bytes: 0, ..Options::default() };
+    let options = Options {
+        // The member's quota is unknown, so a defragmentation must not spend space on checksums.
+        quota_bytes: 0,
+        // The first start after Go etcd has checks of its own, such as that for keys of the v2 API.
+        keeps_go_mark: true,
+        ..Options::default()
+    };
     open_with_retries(path, flags, || Backend::open(Arc::new(OsDisk), path, options.clone()))
         .map_err(|error| backend_failure(path, error))
 }

@@ -51,6 +51,8 @@ pub struct Options {
     pub check_order: bool,
     /// Keeps all pages below the high-water mark in memory (`--memory-mlock`).
     pub lock_in_memory: bool,
+    /// Commits get no fingerprints if the file had none. By their absence, a member knows its first start after Go etcd.
+    pub keeps_go_mark: bool,
     /// Keeps an outline, from which the file is opened without reading and checking its tree.
     pub outline: Option<OutlineOptions>,
 }
@@ -67,6 +69,7 @@ impl Default for Options {
             read_only: false,
             check_order: true,
             lock_in_memory: false,
+            keeps_go_mark: false,
             outline: None,
         }
     }

@@ -56,7 +56,9 @@ impl Db {
         if let Some(stamp) = stamp {
             stamp.write(&*self.file, &mut image);
         }
-        fingerprint::write(&self.snapshot.pages, output, &mut image);
+        if self.had_fingerprints || !self.opts.keeps_go_mark {
+            fingerprint::write(&self.snapshot.pages, output, &mut image);
+        }
         self.write_meta(meta.slot(), &image)?;
         Ok(grows)
     }
