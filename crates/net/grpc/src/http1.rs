@@ -42,8 +42,9 @@ pub type ResponseFuture = BoxFuture<'static, Response<Body>>;
 /// Handles a request of HTTP/1.1.
 pub type HttpHandler = Arc<dyn Fn(Request<Incoming>, &Arc<Http1Connection>) -> ResponseFuture + Send + Sync>;
 
-/// Limit of a read from a client, and with it of the buffer that its idle connection keeps.
-const CLIENT_READ_BYTES_MAX: usize = 32 * 1024;
+/// Limit of what hyper gets from a client at a time. Its buffer begins with 8 KiB, doubles whenever a read fills it, and never
+/// shrinks. Long reads from the socket go through the buffer of [`ReadAhead`] instead, which is freed when it is empty.
+const CLIENT_READ_BYTES_MAX: usize = 8 * 1024 - 1;
 
 type Heir = Box<dyn FnOnce(ReadAhead) -> BoxFuture<'static, ()> + Send>;
 

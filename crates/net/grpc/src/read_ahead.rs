@@ -72,6 +72,10 @@ impl ReadAhead {
             return Poll::Pending;
         }
         while ahead.len() < AHEAD_BYTES_MAX {
+            // The first read is short, so that an idle connection has no large buffer.
+            if !ahead.is_empty() && ahead.len() == ahead.capacity() {
+                ahead.reserve(AHEAD_BYTES_MAX);
+            }
             if !matches!(ready!(pin!(socket.read_buf(ahead)).poll(cx)), Ok(1..)) {
                 return Poll::Ready(());
             }
@@ -93,20 +97,14 @@ fn fill(socket: &mut Socket, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) {
 impl AsyncRead for ReadAhead {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let mut state = self.0.lock();
-        if buf.remaining() <= state.read_bytes_max {
-            return state.poll_read(cx, buf);
-        }
-        let mut part = ReadBuf::new(buf.initialize_unfilled_to(state.read_bytes_max));
-        let read = state.poll_read(cx, &mut part);
-        let len = part.filled().len();
-        buf.advance(len);
-        read
+        let read_bytes_max = state.read_bytes_max as u64;
+        pin!((&mut *state).take(read_bytes_max)).poll_read(cx, buf)
     }
 }
 
-impl State {
-    fn poll_read(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let State { socket, ahead, is_reader_waiting, unanswered_since, memory, .. } = self;
+impl AsyncRead for State {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let State { socket, ahead, is_reader_waiting, unanswered_since, memory, .. } = self.get_mut();
         let room = buf.remaining();
         let read = if ahead.is_empty() {
             Pin::new(socket).poll_read(cx, buf)
@@ -114,6 +112,9 @@ impl State {
             let len = ahead.len().min(buf.remaining());
             buf.put_slice(&ahead[..len]);
             ahead.advance(len);
+            if ahead.is_empty() {
+                *ahead = BytesMut::new();
+            }
             // A long body, such as a snapshot, would otherwise all pass through `ahead`, in small pieces.
             if len >= LONG_BYTES {
                 fill(socket, cx, buf);

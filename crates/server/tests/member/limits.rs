@@ -538,6 +538,39 @@ async fn idle_member_returns_the_memory_of_a_burst() {
     eventually_async("the memory is returned", async || grown_mib() < 15).await;
 }
 
+/// Sends a long body over HTTP/1.1, and returns the open connection once its response has begun.
+fn post_long(port: u16, path: &str, fields: &str) -> TcpStream {
+    let body = format!(r#"{{{fields},"padding":"{}"}}"#, "x".repeat(300_000));
+    let request =
+        format!("POST {path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+    let mut socket = TcpStream::connect(("127.0.0.1", port)).expect("connect");
+    socket.write_all(request.as_bytes()).expect("sent");
+
+    let mut status = [0; 12];
+    socket.read_exact(&mut status).expect("a response");
+    assert_eq!(&status, b"HTTP/1.1 200");
+    socket
+}
+
+#[tokio::test]
+async fn idle_http1_connection_keeps_no_buffer_of_a_long_request() {
+    const CONNECTIONS: u64 = 300;
+    const KIB_MAX: u64 = 64;
+    for (path, fields) in
+        [("/v3/kv/range", r#""key":"aw==""#), ("/v3/watch", r#""create_request":{"key":"aw=="}"#)]
+    {
+        let (_dir, member) = start(&[]);
+        let post = |_| post_long(member.ports.client, path, fields);
+        (0..30).map(post).for_each(drop);
+        let before = member.memory_kib("RssAnon:");
+
+        let _open = Vec::from_iter((0..CONNECTIONS).map(post));
+        let each_kib = || member.memory_kib("RssAnon:").saturating_sub(before) / CONNECTIONS;
+        let what = format!("a connection of {path} shrinks from {} to {KIB_MAX} KiB", each_kib());
+        eventually_async(&what, async || each_kib() <= KIB_MAX).await;
+    }
+}
+
 /// The stream has pending events at all times.
 #[tokio::test]
 async fn watch_ends_at_its_deadline_with_pending_events() {
