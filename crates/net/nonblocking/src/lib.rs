@@ -6,5 +6,6 @@ pub mod cgroup;
 pub mod linkage;
 pub mod net;
 mod reloadable;
+pub mod task;
 
 pub use reloadable::Reloadable;

@@ -98,10 +98,12 @@ impl<T: Clone + Send + 'static, E: From<String> + Send + 'static> Reloadable<T, 
     }
 
     async fn refresh_on_thread(self: &Arc<Self>) -> Result<Loaded<T>, E> {
-        let guard = self.reading.clone().lock_owned().await;
         let this = self.clone();
-        let refreshed = crate::blocking::run(move || (this.refresh(), guard)).await;
-        refreshed.ok_or_else(|| "the read was canceled".to_owned())?.0
+        let refreshed = crate::task::run(async move {
+            let guard = this.reading.clone().lock_owned().await;
+            Some(crate::blocking::run(move || (this.refresh(), guard)).await?.0)
+        });
+        refreshed.await.flatten().ok_or_else(|| "the read was canceled".to_owned())?
     }
 
     /// Loads the value unless the files are unchanged.
@@ -129,7 +131,8 @@ mod tests {
         let mut read = std::pin::pin!(content.read());
         std::future::poll_fn(|cx| {
             let result = read.as_mut().poll(cx);
-            if content.reading.try_lock().is_err() {
+            let has_task = Arc::strong_count(content) > 1;
+            if has_task || content.reading.try_lock().is_err() {
                 cx.waker().wake_by_ref();
             }
             result
@@ -167,6 +170,22 @@ mod tests {
         assert_eq!(read_paused(&content).await, Err("invalid".to_owned()));
         write("");
         assert_eq!(read_paused(&content).await.unwrap(), b"");
+    }
+
+    #[tokio::test]
+    async fn read_that_is_not_polled_does_not_block_others() {
+        let (sender, values) = std::sync::mpsc::channel();
+        let values = Mutex::new(values);
+        let watched =
+            Reloadable::new(Vec::new(), move || values.lock().recv().map_err(|error| error.to_string()));
+        let mut first = Box::pin(watched.read());
+        let mut neglected = Box::pin(watched.read());
+        assert!(futures_util::FutureExt::now_or_never(&mut first).is_none());
+        assert!(futures_util::FutureExt::now_or_never(&mut neglected).is_none());
+
+        sender.send(7).unwrap();
+        assert_eq!(first.await, Ok(7));
+        assert_eq!(watched.read().await, Ok(7));
     }
 
     #[tokio::test]

@@ -11,8 +11,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use futures_util::stream::{self, FuturesUnordered, Stream, StreamExt};
 use tokio::net::{TcpSocket, TcpStream};
-use tokio::task::JoinSet;
 
 pub use config::Config;
 pub use hosts::Hosts;
@@ -27,11 +27,30 @@ const FALLBACK_DELAY: Duration = Duration::from_millis(300);
 /// # Errors
 /// The host cannot be resolved, or all its addresses fail. The error is that of the first failure.
 pub fn connect(address: &str, local: Option<IpAddr>) -> BoxFuture<'_, io::Result<TcpStream>> {
-    Box::pin(async move {
-        let mut addresses = lookup(address).await?;
-        addresses.retain(|address| local.is_none_or(|local| local.is_ipv4() == address.is_ipv4()));
-        sort(&mut addresses);
-        connect_any(addresses, local).await
+    Box::pin(async move { connect_any(dial_order(address, local).await?, local).await })
+}
+
+/// Returns the addresses of `host:port` that have the family of `local`, in the order in which to dial them.
+///
+/// # Errors
+/// As for [`lookup`].
+pub async fn dial_order(address: &str, local: Option<IpAddr>) -> io::Result<Vec<SocketAddr>> {
+    let mut addresses = lookup(address).await?;
+    addresses.retain(|address| local.is_none_or(|local| local.is_ipv4() == address.is_ipv4()));
+    sort(&mut addresses);
+    Ok(addresses)
+}
+
+/// Returns the results of `attempts` as they finish. Each attempt begins when an earlier one has finished, or a short
+/// time after the previous one began, so one that hangs does not hold up the others.
+pub fn race<F: Future>(attempts: Vec<F>) -> impl Stream<Item = F::Output> {
+    stream::unfold((attempts.into_iter(), FuturesUnordered::new()), |(mut waiting, mut running)| async {
+        loop {
+            running.extend(waiting.next());
+            if let Ok(result) = tokio::time::timeout(FALLBACK_DELAY, running.next()).await {
+                return Some((result?, (waiting, running)));
+            }
+        }
     })
 }
 
@@ -59,23 +78,23 @@ fn sort(addresses: &mut [SocketAddr]) {
 }
 
 async fn connect_any(addresses: Vec<SocketAddr>, local: Option<IpAddr>) -> io::Result<TcpStream> {
-    let (mut addresses, mut attempts, mut failure) = (addresses.into_iter(), JoinSet::new(), None);
-    loop {
-        if let Some(address) = addresses.next() {
-            attempts.spawn(connect_one(address, local));
-        }
-        match tokio::time::timeout(FALLBACK_DELAY, attempts.join_next()).await {
-            Ok(Some(result)) => match result? {
-                Ok(socket) => return Ok(socket),
-                Err(error) => failure = failure.or(Some(error)),
-            },
-            Ok(None) => return Err(failure.unwrap_or_else(|| io::Error::other("no suitable address found"))),
-            Err(_elapsed) => {}
+    let attempts = addresses.into_iter().map(|address| connect_one(address, local)).collect();
+    let mut results = std::pin::pin!(race(attempts));
+    let mut failure = None;
+    while let Some(result) = results.next().await {
+        match result {
+            Ok(socket) => return Ok(socket),
+            Err(error) => failure = failure.or(Some(error)),
         }
     }
+    Err(failure.unwrap_or_else(|| io::Error::other("no suitable address found")))
 }
 
-async fn connect_one(address: SocketAddr, local: Option<IpAddr>) -> io::Result<TcpStream> {
+/// Connects to one address, without a timeout.
+///
+/// # Errors
+/// The operating system reports a failure.
+pub async fn connect_one(address: SocketAddr, local: Option<IpAddr>) -> io::Result<TcpStream> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     socket.set_nodelay(true)?;
     if let Some(local) = local {

@@ -137,6 +137,10 @@ impl Resolver {
 }
 
 async fn ask_system(host: String) -> Option<Vec<SocketAddr>> {
+    crate::task::run(ask_system_in_turn(host)).await?
+}
+
+async fn ask_system_in_turn(host: String) -> Option<Vec<SocketAddr>> {
     let permit = SYSTEM_LOOKUPS.acquire().await;
     let lookup = crate::blocking::run_alone("lookup", move || {
         let _permit = permit;
