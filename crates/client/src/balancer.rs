@@ -11,7 +11,7 @@ use tonic::transport::{Channel, Endpoint as TonicEndpoint};
 use tonic::{Code, Status};
 
 use crate::Obstacle;
-use crate::dial::{DialError, Dialer, TlsSettings, TonicConnector};
+use crate::dial::{DialError, Dialer, Target, TlsSettings, TonicConnector};
 use crate::endpoint::{Endpoint, Security};
 use crate::fault::Fault;
 use crate::refusals::refusal_in;
@@ -108,7 +108,7 @@ pub(crate) struct Balancer {
     ping_timeout: Duration,
     on_connection: Option<Arc<ConnectionCallback>>,
     state: Mutex<State>,
-    /// Only one task dials at a time.
+    /// Only one task dials at a time. No caller's future may wait for this lock, because a stream may not be polled.
     dialing: tokio::sync::Mutex<()>,
 }
 
@@ -175,7 +175,8 @@ impl Balancer {
     /// # Errors
     /// The endpoint cannot be connected to.
     pub async fn open_first(&self) -> Result<CheckedSocket, Error> {
-        match self.dialers[0].open().await {
+        let dialer = &self.dialers[0];
+        match dialer.race(|target| dialer.open(target)).await {
             Ok((socket, _)) => Ok(socket),
             Err(DialError::Fault(fault)) => Err(Error::Tls(fault.text)),
             Err(DialError::Temporary(_, text)) => Err(Status::unavailable(text).into()),
@@ -206,11 +207,19 @@ impl Balancer {
     ///
     /// # Errors
     /// [`Error::Tls`] if every endpoint has a fault.
-    pub async fn connection(&self) -> Result<Connection, Error> {
+    pub async fn connection(self: &Arc<Self>) -> Result<Connection, Error> {
         match self.current() {
             Some(connection) => Ok(connection),
-            None => self.connect().await,
+            None => self.connect_in_task().await,
         }
+    }
+
+    fn connect_in_task(self: &Arc<Self>) -> BoxFuture<'static, Result<Connection, Error>> {
+        let balancer = self.clone();
+        Box::pin(async move {
+            let connected = nonblocking::task::run(async move { balancer.connect().await }).await;
+            connected.unwrap_or_else(|| Err(Status::cancelled("the runtime is shutting down").into()))
+        })
     }
 
     fn connect(&self) -> BoxFuture<'_, Result<Connection, Error>> {
@@ -337,11 +346,20 @@ impl Balancer {
         connection
     }
 
-    /// Connects, and waits for the first bytes of the server. No request is sent before, because passwords, tokens and
-    /// values must not be sent unencrypted to a port that expects TLS.
+    /// Connects to the first address of an endpoint at which a server responds.
     async fn dial(&self, endpoint: usize) -> Result<(Channel, watch::Receiver<ProtocolCheck>), DialError> {
         let dialer = &self.dialers[endpoint];
-        let (socket, mut check) = dialer.open().await?;
+        dialer.race(|target| Box::pin(self.dial_target(dialer, target))).await
+    }
+
+    /// Connects, and waits for the first bytes of the server. No request is sent before, because passwords, tokens and
+    /// values must not be sent unencrypted to a port that expects TLS.
+    async fn dial_target(
+        &self,
+        dialer: &Dialer,
+        target: Target<'_>,
+    ) -> Result<(Channel, watch::Receiver<ProtocolCheck>), DialError> {
+        let (socket, mut check) = dialer.open(target).await?;
         let temporary =
             |error: tonic::transport::Error| DialError::Temporary(Obstacle::Closed, error.to_string());
         // Only used for the `:authority` header, since the connection is already open.
@@ -369,7 +387,7 @@ impl Balancer {
                 } else {
                     Obstacle::Closed
                 };
-                let fault = dialer.diagnose(&reason).await;
+                let fault = dialer.diagnose(target, &reason).await;
                 Err(fault.map_or_else(|| unanswered(obstacle, &reason.to_string()), DialError::Fault))
             }
             None => Err(unanswered(Obstacle::SilentServer, "i/o timeout")),
@@ -407,9 +425,56 @@ impl State {
 mod tests {
     use super::*;
 
-    fn balancer(endpoint: &str) -> Balancer {
+    fn balancer(endpoint: &str) -> Arc<Balancer> {
         let options = Options::new([endpoint]);
-        Balancer::new(&options, &Arc::new(TlsSettings::new(&options).unwrap()))
+        Arc::new(Balancer::new(&options, &Arc::new(TlsSettings::new(&options).unwrap())))
+    }
+
+    /// Answers each connection with the preface of an HTTP/2 server.
+    async fn serve(listener: tokio::net::TcpListener) {
+        while let Ok((socket, _)) = listener.accept().await {
+            if let Ok(mut connection) = h2::server::handshake(socket).await {
+                tokio::spawn(async move { drop(connection.accept().await) });
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn callers_that_are_not_polled_do_not_block_others() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let balancer = balancer(&listener.local_addr().unwrap().to_string());
+        let mut neglected = [(); 2].map(|()| Box::pin(balancer.connection()));
+        for caller in &mut neglected {
+            assert!(futures_util::FutureExt::now_or_never(caller).is_none());
+        }
+        tokio::spawn(serve(listener));
+
+        let connection =
+            timeout(RESPONSE_TIMEOUT, balancer.connection()).await.expect("a connection").unwrap();
+        for caller in neglected {
+            assert_eq!(caller.await.unwrap().serial, connection.serial);
+        }
+    }
+
+    #[tokio::test]
+    async fn dialing_ends_with_its_last_caller() {
+        let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let balancer = balancer(&silent.local_addr().unwrap().to_string());
+        let _socket = tokio::select! {
+            _ = balancer.connection() => panic!("the server has not responded"),
+            accepted = silent.accept() => accepted.unwrap(),
+        };
+        assert!(timeout(RESPONSE_TIMEOUT, balancer.dialing.lock()).await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn address_that_accepts_and_hangs_does_not_block_the_next_one() {
+        let hung = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = hung.local_addr().unwrap().port();
+        tokio::spawn(serve(tokio::net::TcpListener::bind(("::1", port)).await.unwrap()));
+
+        // The wildcard stands for both addresses, of which IPv4 comes first.
+        assert!(balancer(&format!("0.0.0.0:{port}")).dial(0).await.is_ok());
     }
 
     #[tokio::test]

@@ -2,10 +2,13 @@
 
 use std::future::{Ready, ready};
 use std::io;
+use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime};
 
+use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use http::Uri;
 use hyper_util::rt::TokioIo;
@@ -23,6 +26,8 @@ use crate::{Obstacle, Options};
 
 /// Time limit for a connection that is opened only to find out which protocol a server uses.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time that the other addresses of a name get after one has shown a [`Fault`], which must not stay hidden until a timeout.
+const TIME_AFTER_FAULT: Duration = Duration::from_secs(1);
 /// First bytes of an HTTP/2 client: the preface and an empty SETTINGS frame.
 const CLIENT_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 /// Bytes 3 and 4 of the first frame of an HTTP/2 server: type SETTINGS, no flags.
@@ -89,6 +94,27 @@ pub(crate) enum DialError {
     Fault(Fault),
 }
 
+impl DialError {
+    /// Ranks the failures at the addresses of one name. An error from a server says more than a missing server.
+    fn relevance(&self) -> u8 {
+        match self {
+            DialError::Temporary(
+                Obstacle::NobodyListens | Obstacle::Unreachable | Obstacle::SilentHost,
+                _,
+            ) => 0,
+            DialError::Temporary(..) => 1,
+            DialError::Fault(_) => 2,
+        }
+    }
+}
+
+/// One of the addresses of an endpoint.
+#[derive(Clone, Copy)]
+pub(crate) enum Target<'a> {
+    Tcp(SocketAddr),
+    Unix(&'a str),
+}
+
 /// Opens connections to one endpoint.
 pub(crate) struct Dialer {
     pub endpoint: Endpoint,
@@ -102,13 +128,47 @@ impl Dialer {
         Dialer { endpoint, uses_tls, settings, timeout }
     }
 
+    /// Races `attempt` at the addresses of the endpoint, and returns the first success or the most relevant failure.
+    ///
+    /// The kernel of a server that hangs still accepts connections, so an attempt should include the server's response.
+    pub async fn race<'a, T>(
+        &'a self,
+        attempt: impl Fn(Target<'a>) -> BoxFuture<'a, Result<T, DialError>>,
+    ) -> Result<T, DialError> {
+        if let Some(path) = self.endpoint.socket_path() {
+            return attempt(Target::Unix(path)).await;
+        }
+        let addresses =
+            self.within_timeout(nonblocking::net::dial_order(&self.endpoint.address, None)).await?;
+        let attempts = addresses.into_iter().map(Target::Tcp).map(attempt).collect();
+        let mut results = pin!(nonblocking::net::race(attempts));
+
+        let mut failure: Option<DialError> = None;
+        loop {
+            let result = match failure {
+                Some(DialError::Fault(_)) => timeout(TIME_AFTER_FAULT, results.next()).await.unwrap_or(None),
+                _ => results.next().await,
+            };
+            let error = match result {
+                Some(Ok(connection)) => return Ok(connection),
+                Some(Err(error)) => error,
+                None => break,
+            };
+            if failure.as_ref().is_none_or(|known| known.relevance() < error.relevance()) {
+                failure = Some(error);
+            }
+        }
+        Err(failure.unwrap_or_else(|| dial_failed(Obstacle::UnknownName, "no suitable address found")))
+    }
+
     /// Connects, and performs the TLS handshake if the endpoint uses TLS.
-    pub fn open(&self) -> BoxFuture<'_, Result<(CheckedSocket, watch::Receiver<ProtocolCheck>), DialError>> {
+    pub fn open<'a>(
+        &'a self,
+        target: Target<'a>,
+    ) -> BoxFuture<'a, Result<(CheckedSocket, watch::Receiver<ProtocolCheck>), DialError>> {
         Box::pin(async move {
-            let socket = self.socket().await.map_err(|(obstacle, text)| {
-                DialError::Temporary(obstacle, format!("transport: Error while dialing: {text}"))
-            })?;
-            let socket = if self.uses_tls { self.handshake(socket).await? } else { socket };
+            let socket = self.socket(target).await?;
+            let socket = if self.uses_tls { self.handshake(target, socket).await? } else { socket };
             Ok(CheckedSocket::new(socket))
         })
     }
@@ -119,29 +179,45 @@ impl Dialer {
             if !self.uses_tls {
                 return None;
             }
-            let handshake =
-                self.settings.connector().ok()?.connect(self.socket().await.ok()?, self.endpoint.host());
-            tls::server_expiry(timeout(self.timeout, handshake).await.ok()?.ok()?)
+            let connector = self.settings.connector().ok()?;
+            let session = self.race(|target| {
+                Box::pin(async move {
+                    let handshake = connector.connect(self.socket(target).await?, self.endpoint.host());
+                    let session =
+                        timeout(self.timeout, handshake).await.unwrap_or_else(|_| Err(other("i/o timeout")));
+                    session.map_err(|error| handshake_failed(Obstacle::Closed, &error))
+                })
+            });
+            tls::server_expiry(session.await.ok()?)
         })
     }
 
-    async fn socket(&self) -> Result<Box<dyn Socket>, (Obstacle, String)> {
-        if let Some(path) = self.endpoint.socket_path() {
-            let socket = UnixStream::connect(path).await;
-            return match socket {
+    async fn socket(&self, target: Target<'_>) -> Result<Box<dyn Socket>, DialError> {
+        match target {
+            Target::Tcp(address) => {
+                Ok(Box::new(self.within_timeout(nonblocking::net::connect_one(address, None)).await?))
+            }
+            Target::Unix(path) => match UnixStream::connect(path).await {
                 Ok(socket) => Ok(Box::new(socket)),
                 Err(error) => Err(describe(&format!("dial unix {path}"), &error)),
-            };
-        }
-        let address = &self.endpoint.address;
-        match timeout(self.timeout, nonblocking::net::connect(address, None)).await {
-            Ok(Ok(socket)) => Ok(Box::new(socket)),
-            Ok(Err(error)) => Err(describe(&format!("dial tcp {address}"), &error)),
-            Err(_) => Err((Obstacle::SilentHost, format!("dial tcp {address}: i/o timeout"))),
+            },
         }
     }
 
-    async fn handshake(&self, socket: Box<dyn Socket>) -> Result<Box<dyn Socket>, DialError> {
+    /// Runs a step of opening a TCP connection.
+    async fn within_timeout<T>(&self, step: impl Future<Output = io::Result<T>>) -> Result<T, DialError> {
+        let address = &self.endpoint.address;
+        match timeout(self.timeout, step).await {
+            Ok(result) => result.map_err(|error| describe(&format!("dial tcp {address}"), &error)),
+            Err(_) => Err(dial_failed(Obstacle::SilentHost, &format!("dial tcp {address}: i/o timeout"))),
+        }
+    }
+
+    async fn handshake(
+        &self,
+        target: Target<'_>,
+        socket: Box<dyn Socket>,
+    ) -> Result<Box<dyn Socket>, DialError> {
         let connector = self.settings.connector().map_err(|error| self.fault_error(error.to_string()))?;
         let (obstacle, error) =
             match timeout(self.timeout, connector.connect(socket, self.endpoint.host())).await {
@@ -154,7 +230,7 @@ impl Dialer {
         if let Some((obstacle, cause)) = self.advisor().explain(&error) {
             return Err(DialError::Fault(Fault { obstacle, ..self.fault(cause) }));
         }
-        if self.speaks_plain_http().await {
+        if self.speaks_plain_http(target).await {
             return Err(self.fault_error(self.advisor().explain_plaintext_server(&self.endpoint)));
         }
         Err(handshake_failed(obstacle, &error))
@@ -162,13 +238,13 @@ impl Dialer {
 
     /// Finds out why the protocol check of a connection failed with `error`. Returns `None` if the next connection may
     /// succeed.
-    pub async fn diagnose(&self, error: &NoHttp2) -> Option<Fault> {
+    pub async fn diagnose(&self, target: Target<'_>, error: &NoHttp2) -> Option<Fault> {
         if matches!(error, NoHttp2::Http1) {
             return Some(Fault { obstacle: Obstacle::NoClientPort, ..self.fault(NO_CLIENT_PORT.to_owned()) });
         }
         if !self.uses_tls {
             let cause = self.advisor().explain_tls_server(&self.endpoint, self.settings.is_configured());
-            return self.speaks_tls().await.then(|| self.fault(cause));
+            return self.speaks_tls(target).await.then(|| self.fault(cause));
         }
         // With TLS 1.3, the server reports only after the handshake that it refuses the client's certificate.
         if let NoHttp2::Failed(error) = error
@@ -176,8 +252,8 @@ impl Dialer {
         {
             return Some(Fault { obstacle, ..self.fault(cause) });
         }
-        let socket = timeout(PROBE_TIMEOUT, self.socket()).await.ok()?.ok()?;
-        let session = self.handshake(socket).await.ok()?;
+        let socket = timeout(PROBE_TIMEOUT, self.socket(target)).await.ok()?.ok()?;
+        let session = self.handshake(target, socket).await.ok()?;
         let error = timeout(PROBE_TIMEOUT, exchange_prefaces(session)).await.ok()?.err()?;
         match self.advisor().explain(&error) {
             Some((obstacle, cause)) => Some(Fault { obstacle, ..self.fault(cause) }),
@@ -186,23 +262,23 @@ impl Dialer {
     }
 
     /// Returns whether the server responds to HTTP without TLS.
-    async fn speaks_plain_http(&self) -> bool {
-        let probe = async { exchange_prefaces(self.socket().await.map_err(|(_, text)| text)?).await };
-        matches!(timeout(PROBE_TIMEOUT, probe).await, Ok(Ok(())))
+    async fn speaks_plain_http(&self, target: Target<'_>) -> bool {
+        let probe = async { exchange_prefaces(self.socket(target).await.ok()?).await.ok() };
+        matches!(timeout(PROBE_TIMEOUT, probe).await, Ok(Some(())))
     }
 
     /// Returns whether the server responds to a TLS handshake.
-    async fn speaks_tls(&self) -> bool {
+    async fn speaks_tls(&self, target: Target<'_>) -> bool {
         let files = ClientFiles { skip_verify: true, ..ClientFiles::default() };
         let Ok(connector) = Connector::new(&files, &Protocols::default(), &["h2"]) else { return false };
         let probe = async {
-            let socket = self.socket().await.map_err(|(_, text)| text)?;
-            connector.connect(socket, self.endpoint.host()).await
+            let socket = self.socket(target).await.ok()?;
+            Some(connector.connect(socket, self.endpoint.host()).await)
         };
         match timeout(PROBE_TIMEOUT, probe).await {
-            Ok(Ok(_)) => true,
-            Ok(Err(error)) => matches!(error.kind(), ErrorKind::Alert(_)),
-            Err(_) => false,
+            Ok(Some(Ok(_))) => true,
+            Ok(Some(Err(error))) => matches!(error.kind(), ErrorKind::Alert(_)),
+            Ok(None) | Err(_) => false,
         }
     }
 
@@ -219,6 +295,10 @@ impl Dialer {
         let url = self.endpoint.url(self.uses_tls);
         Fault { obstacle: Obstacle::Tls, text: format!("cannot connect to {url}: {cause}") }
     }
+}
+
+fn dial_failed(obstacle: Obstacle, text: &str) -> DialError {
+    DialError::Temporary(obstacle, format!("transport: Error while dialing: {text}"))
 }
 
 fn handshake_failed(obstacle: Obstacle, error: &tls::Error) -> DialError {
@@ -239,7 +319,7 @@ async fn exchange_prefaces(mut socket: impl Socket) -> Result<(), tls::Error> {
 }
 
 /// Describes a failed `operation` with the message of the operating system, which is the innermost source of the error.
-fn describe(operation: &str, error: &(dyn std::error::Error + 'static)) -> (Obstacle, String) {
+fn describe(operation: &str, error: &(dyn std::error::Error + 'static)) -> DialError {
     let mut cause = error;
     while let Some(inner) = cause.source() {
         cause = inner;
@@ -247,13 +327,13 @@ fn describe(operation: &str, error: &(dyn std::error::Error + 'static)) -> (Obst
     let text = cause.to_string();
     // Only the resolver fails without a code.
     let Some(error) = cause.downcast_ref::<io::Error>().filter(|error| error.raw_os_error().is_some()) else {
-        return (Obstacle::UnknownName, format!("{operation}: {text}"));
+        return dial_failed(Obstacle::UnknownName, &format!("{operation}: {text}"));
     };
     let obstacle = match error.kind() {
         io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound => Obstacle::NobodyListens,
         _ => Obstacle::Unreachable,
     };
-    (obstacle, format!("{operation}: connect: {}", tls::error_text(error).to_lowercase()))
+    dial_failed(obstacle, &format!("{operation}: connect: {}", tls::error_text(error).to_lowercase()))
 }
 
 /// Passes an open connection to tonic. When that has ended, calls fail without being sent, and the balancer connects

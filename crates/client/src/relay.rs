@@ -48,7 +48,7 @@ pub struct Relay {
 /// A list of endpoints with its connection.
 struct Route {
     endpoints: Vec<String>,
-    balancer: Balancer,
+    balancer: Arc<Balancer>,
     switched_at: Mutex<Option<Instant>>,
 }
 
@@ -196,6 +196,7 @@ impl Route {
     fn new(options: &Options, tls: &Arc<TlsSettings>, http2: Http2Settings) -> Arc<Route> {
         let mut balancer = Balancer::new(options, tls);
         balancer.http2 = http2;
+        let balancer = Arc::new(balancer);
         Arc::new(Route { endpoints: options.endpoints.clone(), balancer, switched_at: Mutex::default() })
     }
 
