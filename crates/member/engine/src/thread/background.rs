@@ -36,9 +36,9 @@ const STOP_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// Threads for long work, started on demand.
 pub struct Background {
-    pool: Pool,
+    pool: Arc<Pool>,
     /// Has normal priority.
-    foreground: Pool,
+    foreground: Arc<Pool>,
     /// Reads that would block an event loop for too long.
     pub reads: WorkLimit,
     /// Hashes for clients.
@@ -106,8 +106,8 @@ impl Background {
         let cpus = crate::resources::cpus();
         let limit = |slots: usize| WorkLimit::new(slots.max(SLOTS_MIN));
         Ok(Background {
-            pool,
-            foreground,
+            pool: Arc::new(pool),
+            foreground: Arc::new(foreground),
             reads: limit(cpus),
             hashes: limit(cpus / CPUS_PER_SCAN),
             peer_hashes: limit(cpus / CPUS_PER_SCAN),
@@ -158,34 +158,45 @@ impl Background {
         limit: &WorkLimit,
         work: impl FnOnce(&Cancellation) -> T + Send + 'static,
     ) -> Option<T> {
-        let place = limit.wait_for_place(flow, remote).await?;
         let waiting = Arc::new(());
         let cancellation = Cancellation(Arc::downgrade(&waiting));
-        let priority = limit.foreground.clone().try_acquire_owned().ok();
-        let pool = if priority.is_some() { &self.foreground } else { &self.pool };
-        let done = pool.run(move || {
-            // The place is held until the work is done, even if the caller no longer waits.
-            let _held = (priority, place);
-            work(&cancellation)
+        let place = limit.wait_for_place(flow, remote);
+        let priorities = limit.foreground.clone();
+        let foreground = self.foreground.clone();
+        let pool = self.pool.clone();
+
+        // The caller may be a stream that is not polled, because its client does not read.
+        let task: BoxFuture<'static, Option<T>> = Box::pin(async move {
+            let place = place.await?;
+            let priority = priorities.try_acquire_owned().ok();
+            let pool = if priority.is_some() { foreground } else { pool };
+            let done = pool.run(move || {
+                // The place is held until the work is done, even if the caller no longer waits.
+                let _held = (priority, place);
+                work(&cancellation)
+            });
+            done.await
         });
-        let done = done.await;
+        let done = nonblocking::task::run(task).await;
         drop(waiting);
-        done
+        done.flatten()
     }
 }
 
 impl WorkLimit {
-    fn wait_for_place(&self, flow: Flow, remote: Option<Remote>) -> BoxFuture<'_, Option<Place>> {
+    fn wait_for_place(&self, flow: Flow, remote: Option<Remote>) -> BoxFuture<'static, Option<Place>> {
+        let connection = remote.map(|remote| self.connection(remote));
+        let slots = self.slots.clone();
         Box::pin(async move {
             // The semaphore is never closed, and the queue is never full.
-            let connection = match remote {
-                Some(remote) => Some(self.connection(remote).acquire_owned().await.ok()?),
+            let connection = match connection {
+                Some(semaphore) => Some(semaphore.acquire_owned().await.ok()?),
                 None => None,
             };
-            if let Err(ticket) = self.slots.enter(flow, SLOT) {
+            if let Err(ticket) = slots.enter(flow, SLOT) {
                 ticket.wait().await.then_some(())?;
             }
-            Some(Place { slots: self.slots.clone(), _of_connection: connection })
+            Some(Place { slots, _of_connection: connection })
         })
     }
 
@@ -249,6 +260,23 @@ mod tests {
         }
         (3..1000).for_each(|id| drop(background.reads.connection(Remote::Unix(id))));
         assert!(background.reads.connections.lock().len() < 10, "idle connections are removed");
+    }
+
+    #[tokio::test]
+    async fn request_that_is_not_polled_does_not_keep_its_place() {
+        let background = Background::new().unwrap();
+        let limit = WorkLimit::new(1);
+        let (finish, wait) = mpsc::channel();
+        let mut first = Box::pin(background.run_for(None, &limit, move |_| wait.recv().unwrap()));
+        let mut neglected = Box::pin(background.run_for(None, &limit, |_| 2));
+        assert!(futures_util::FutureExt::now_or_never(&mut first).is_none());
+        assert!(futures_util::FutureExt::now_or_never(&mut neglected).is_none());
+
+        finish.send(1).unwrap();
+        assert_eq!(first.await, Some(1));
+        let last = background.run_for(None, &limit, |_| 3);
+        assert_eq!(tokio::time::timeout(Duration::from_secs(30), last).await, Ok(Some(3)));
+        assert_eq!(neglected.await, Some(2));
     }
 
     #[cfg(target_os = "linux")]

@@ -12,8 +12,10 @@ use grpc::status::{self, Code, Status};
 use http::HeaderMap;
 use http2::Head;
 use proto::methods::{Kind, Method};
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+use super::budget::Budget;
 use super::{Proxy, forward, metadata, upstream, watch};
 
 /// The default of gRPC for Go. Requests up to this size are read, so that they fail with the error of
@@ -67,7 +69,8 @@ pub fn serve(proxy: &Arc<Proxy>, head: &Head, body: RequestBody, client: &Client
     let mut messages =
         Messages::new(body, proxy.upstream.send_bytes_max.max(REQUEST_BYTES_MIN), Arc::new(()));
     if head.fields.get("grpc-encoding").is_some_and(|encoding| encoding == "gzip") {
-        messages = messages.with_gzip(decompressor(proxy.clone()));
+        messages =
+            messages.with_gzip(decompressor(proxy.budgets.calls.clone(), proxy.decompressions.clone()));
     }
     match method.info().kind {
         Kind::Unary => Box::pin(forward::unary(call, messages)),
@@ -77,18 +80,21 @@ pub fn serve(proxy: &Arc<Proxy>, head: &Head, body: RequestBody, client: &Client
     }
 }
 
-fn decompressor(proxy: Arc<Proxy>) -> Decompressor {
+fn decompressor(budget: Budget, turns: Arc<Semaphore>) -> Decompressor {
     Box::new(move |compressed, limit_bytes| {
-        let proxy = proxy.clone();
-        Box::pin(async move {
-            let charge = proxy.budgets.calls.try_charge(compressed.len()).ok_or(TOO_MANY_CALLS)?;
-            let turn = proxy.decompressions.clone().acquire_owned().await;
+        let budget = budget.clone();
+        let turns = turns.clone();
+        // A stream is not polled while its client does not read.
+        let decompressed = nonblocking::task::run(async move {
+            let charge = budget.try_charge(compressed.len()).ok_or(TOO_MANY_CALLS)?;
+            let turn = turns.acquire_owned().await;
             let decompress = move || {
                 let _held = (charge, turn);
                 grpc::gzip::decompress(&compressed, limit_bytes)
             };
             nonblocking::blocking::run(decompress).await.unwrap_or(Err(status::CANCELED))
-        })
+        });
+        Box::pin(async move { decompressed.await.unwrap_or(Err(status::CANCELED)) })
     })
 }
 
@@ -137,5 +143,24 @@ impl Drop for Call {
                 "took" = self.started_at.elapsed()
             );
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn stream_that_is_not_polled_does_not_block_the_decompression_of_others() {
+        let turns = Arc::new(Semaphore::new(0));
+        let decompress = decompressor(Budget::new(1 << 20), turns.clone());
+        let compressed = bytes::Bytes::from(grpc::gzip::compress(b"request"));
+        let mut neglected = decompress(compressed.clone(), 100);
+        let mut context = std::task::Context::from_waker(std::task::Waker::noop());
+        assert!(neglected.as_mut().poll(&mut context).is_pending());
+        turns.add_permits(1);
+
+        let other = tokio::time::timeout(Duration::from_secs(30), decompress(compressed, 100)).await;
+        assert_eq!(other, Ok(Ok(Some(b"request".to_vec()))));
     }
 }
