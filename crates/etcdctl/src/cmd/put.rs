@@ -44,7 +44,8 @@ pub fn request(flags: &Flags, args: &[Bytes]) -> Result<PutRequest, Failure> {
     if flags.is_on("ignore-value") && args.len() > 1 {
         return Err(Failure::args("put command needs only 1 argument when 'ignore-value' is set"));
     }
-    if args.len() > 2 {
+    // A script may pass an empty variable in place of a flag. Ignoring it drops nothing.
+    if args.iter().skip(2).any(|arg| !arg.is_empty()) {
         return Err(Failure::args(format!(
             "put command takes a key and one value, but got {} arguments; if the value has spaces, put it in quotes",
             args.len()

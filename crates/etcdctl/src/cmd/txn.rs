@@ -181,6 +181,15 @@ mod tests {
     }
 
     #[test]
+    fn put_ignores_further_arguments_only_if_they_are_empty() {
+        let put = operation(b"put a b").unwrap();
+        assert_eq!(operation(br#"put a b "" """#).unwrap(), put);
+        for line in [r#"put a b "" c"#, r#"put a "" b"#, r#"put a b " ""#] {
+            assert_eq!(operation(line.as_bytes()).unwrap_err().code, code::BAD_ARGS, "{line}");
+        }
+    }
+
+    #[test]
     fn requests_are_parsed_like_commands() {
         let read = operation(br#"put a "b c\n" --prev-kv"#).unwrap();
         let Some(Request::RequestPut(put)) = read.request else { panic!("expected a put") };
