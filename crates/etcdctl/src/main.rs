@@ -21,6 +21,7 @@ mod print;
 mod process_tree;
 mod screen;
 mod signals;
+mod watchdog;
 mod words;
 
 use std::process::exit;
@@ -29,6 +30,10 @@ use cli::{failure, flag};
 
 fn main() {
     cli::init();
+    if watchdog::is_this_process() {
+        return watchdog::run();
+    }
+
     let args = std::env::args_os().skip(1).map(|arg| arg.into_encoded_bytes().into()).collect();
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,

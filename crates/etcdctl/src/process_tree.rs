@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use tokio::process::Child;
 
 /// Time between SIGTERM and SIGKILL.
-const GRACE_PERIOD: Duration = Duration::from_secs(10);
+pub const GRACE_PERIOD: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Returns the children of this process. It inherits some if a script ends with `helper & exec etcdctl`.
@@ -42,6 +42,52 @@ pub async fn terminate(child: &mut Child, inherited: &[i32]) -> io::Result<()> {
     }
     tree.keys().for_each(|pid| send(*pid, Signal::KILL));
     child.wait().await.map(drop)
+}
+
+/// Like [`terminate`], for a process whose parent has died. Blocks the thread.
+pub fn terminate_orphan(pid: i32, grace_period: Duration) {
+    let deadline = Instant::now() + grace_period;
+    let mut tree = freeze(BTreeSet::from([pid]));
+    for signal in [Signal::TERM, Signal::CONT] {
+        tree.iter().for_each(|pid| send(*pid, signal));
+    }
+
+    while !tree.is_empty() && Instant::now() < deadline {
+        std::thread::sleep(POLL_INTERVAL);
+        tree = living_with_descendants(&tree);
+    }
+    freeze(tree).iter().for_each(|pid| send(*pid, Signal::KILL));
+}
+
+/// Stops processes and their descendants, and returns them all. A running process could start a child just before it ends,
+/// and nothing would lead to that child.
+fn freeze(roots: BTreeSet<i32>) -> BTreeSet<i32> {
+    let mut frozen = BTreeSet::new();
+    let mut tree = roots;
+    loop {
+        tree = living_with_descendants(&tree);
+        if tree.is_subset(&frozen) {
+            return tree;
+        }
+        tree.difference(&frozen).for_each(|pid| send(*pid, Signal::STOP));
+        frozen.extend(&tree);
+    }
+}
+
+/// Returns those of `roots` that still run, and their descendants. It omits processes that refuse our signals.
+fn living_with_descendants(roots: &BTreeSet<i32>) -> BTreeSet<i32> {
+    let processes = living_processes();
+    let mut tree = roots.clone();
+    if cfg!(target_os = "linux") {
+        tree.retain(|root| processes.iter().any(|(pid, _)| pid == root));
+    }
+    while let Some((pid, _)) =
+        processes.iter().find(|(pid, parent)| tree.contains(parent) && !tree.contains(pid))
+    {
+        tree.insert(*pid);
+    }
+    tree.retain(|pid| Pid::from_raw(*pid).is_some_and(|pid| test_kill_process(pid).is_ok()));
+    tree
 }
 
 fn own_pid() -> i32 {

@@ -88,3 +88,34 @@ fn process_that_a_script_has_started_before_the_lock_survives_its_loss() {
 fn command_may_release_its_lock_early() {
     assert_eq!(lock(1, 60, r#""$CTL" del "$ETCD_LOCK_KEY"; sleep 0.5"#, |_| ()), (0, String::new()));
 }
+
+/// Runs a script under a lock, and kills only etcdctl once the script has created the file `runs`. Returns the script's
+/// output when all its processes have ended.
+#[cfg(target_os = "linux")]
+fn output_after_sigkill(script: &str) -> String {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(Setup::new(&balsa(Path::new(ETCDCTL)), 1, dir.path())).unwrap();
+    let mut command = process::command(ETCDCTL);
+    command.current_dir(dir.path()).env("ETCDCTL_ENDPOINTS", cluster.endpoints());
+    command.args(["lock", "job", "--", "sh", "-c", script]);
+
+    let mut child = process::capture_in_process_group(&mut command).spawn().unwrap();
+    eventually("the command runs", || fs::exists(dir.path().join("runs")).unwrap());
+    child.kill().unwrap();
+    String::from_utf8(process::finish(child).unwrap().stdout).unwrap()
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn command_and_its_children_get_sigterm_when_etcdctl_is_killed() {
+    let script =
+        "(trap 'echo terminated; exit' TERM; sleep 30 & : > runs; wait; echo child survived); echo survived";
+    assert_eq!(output_after_sigkill(script), "terminated\n");
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn orphan_that_ignores_sigterm_is_killed_when_etcdctl_is_killed() {
+    let script = "(trap '' TERM; : > runs; sleep 30; echo child survived); echo survived";
+    assert_eq!(output_after_sigkill(script), "");
+}

@@ -1,6 +1,7 @@
 //! `etcdctl lock`
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
+use std::time::Duration;
 
 use bytes::Bytes;
 use client::{Client, QueueKey, Session};
@@ -14,6 +15,7 @@ use crate::failure::{Failure, code};
 use crate::flag::{Kind, flag};
 use crate::print::Output;
 use crate::signals::Signals;
+use crate::watchdog::Watchdog;
 use crate::{help, log, process_tree};
 
 /// TTL in seconds if the flag is invalid.
@@ -27,7 +29,8 @@ pub static COMMAND: Command = Command {
     group: help::CONCURRENCY,
     about: "Hold a named lock while a command runs, or until interrupted",
     details: "Hold a named lock while a command runs, or until interrupted.\n\n\
-              If the lease of the lock ends, the command gets SIGTERM, and SIGKILL ten seconds later.",
+              If the lease of the lock ends, the command gets SIGTERM, and SIGKILL ten seconds later.\n\
+              If etcdctl is killed, the command gets both signals before the lease ends.",
     flags: &[flag(
         "ttl",
         Kind::Int,
@@ -53,7 +56,8 @@ async fn lock(mut call: Call) -> Result<(), Failure> {
         return Err(Failure::args("lock takes a lock name argument and an optional command to execute"));
     }
     let connection = call.waiting_session().await?;
-    let session = Session::open(&connection.client, ttl(&call)).await?;
+    let ttl_s = ttl(&call);
+    let session = Session::open(&connection.client, ttl_s).await?;
     let holding = async {
         let mut contender = Contender {
             session: &session,
@@ -67,7 +71,12 @@ async fn lock(mut call: Call) -> Result<(), Failure> {
             // Signals do not release the lock while the child process runs. A terminal sends them to the child too.
             command => {
                 let lost = lease_ended(&connection.client, &session, &own_key);
-                run(command, &own_key, &header, lost).await
+                let mut watchdog = Watchdog::start().inspect_err(warn_of_missing_watchdog).ok();
+                let outcome = run(command, &own_key, &header, lost, watchdog.as_mut(), ttl_s).await;
+                if let Some(watchdog) = watchdog {
+                    watchdog.stop().await;
+                }
+                outcome
             }
         }
     };
@@ -163,20 +172,38 @@ async fn lease_ended(client: &Client, session: &Session, own_key: &QueueKey) -> 
     }
 }
 
+fn warn_of_missing_watchdog(error: &std::io::Error) {
+    eprintln!(
+        "Warning: cannot run a watchdog ({error}), so the command would outlive a killed etcdctl. \
+         To end both, kill their process group."
+    );
+}
+
 /// Runs the command, and ends it when the lock is `lost`.
 async fn run(
     command: &[Bytes],
     own_key: &QueueKey,
     header: &ResponseHeader,
     lost: impl Future<Output = &'static str>,
+    watchdog: Option<&mut Watchdog>,
+    ttl_s: i64,
 ) -> Result<(), Failure> {
     let mut process = child(command);
     process
         .env("ETCD_LOCK_KEY", OsStr::from_bytes(&own_key.key))
         .env("ETCD_LOCK_REV", header.revision.to_string());
-    let inherited = process_tree::children();
+    let mut spared = process_tree::children();
+    spared.extend(watchdog.as_deref().and_then(Watchdog::pid));
     let mut process = cli::file_limit::with_inherited(|| process.spawn())
         .map_err(|error| Failure::new(code::GENERAL, spawn_text(&command[0], &error)))?;
+
+    // The lease is renewed after each third of its TTL, so it outlasts etcdctl by about two thirds.
+    let grace_period = process_tree::GRACE_PERIOD.min(Duration::from_secs(ttl_s.unsigned_abs()) / 3);
+    if let Some(watchdog) = watchdog
+        && let Err(error) = watchdog.guard(&process, grace_period).await
+    {
+        warn_of_missing_watchdog(&error);
+    }
 
     let status = tokio::select! {
         biased;
@@ -186,7 +213,7 @@ async fn run(
                 "The lease of the lock {cause}, so another client may hold the lock. Sending SIGTERM to the command. \
                  To outlast longer outages, raise --ttl."
             );
-            process_tree::terminate(&mut process, &inherited).await?;
+            process_tree::terminate(&mut process, &spared).await?;
             return Err(Failure::new(code::GENERAL, "session expired"));
         }
     };
