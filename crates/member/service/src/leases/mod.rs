@@ -84,7 +84,17 @@ pub fn renew(engine: &Engine, lease: &mut KeepAlive, confirmation: Confirmation)
     Some(renewal)
 }
 
+/// Proposes as the leader, so that the lease cannot expire while its renewal waits for room in the log.
 async fn clear_checkpoint(engine: &Engine, id: i64) -> Result<(), Status> {
     let request = replica::clear_checkpoint_request(id);
-    engine.propose(&Default::default(), Field::LeaseCheckpoint, &request).await.map(drop)
+    let anonymous = engine::AuthInfo::default();
+    let as_leader = node::Precondition::leader_in(engine.leadership().soft_state().term);
+
+    match engine.propose_as_leader(as_leader, &(), &anonymous, Field::LeaseCheckpoint, &request).await {
+        // An ordinary proposal waits for the next leader.
+        Err(status) if status == status::PROPOSAL_DROPPED => {
+            engine.propose(&anonymous, Field::LeaseCheckpoint, &request).await.map(drop)
+        }
+        result => result.map(drop),
+    }
 }
