@@ -45,6 +45,8 @@ pub(crate) struct Compaction {
     /// Ticks for which the log has been beyond its bound without a saved snapshot, and for which it waits at most.
     full_ticks: u64,
     full_ticks_max: u64,
+    /// The remaining ticks of [`crate::Input::WaitForBackup`].
+    pub(crate) backup_wait_ticks: u64,
 }
 
 /// Sizes of the entries that were passed to the store.
@@ -107,6 +109,7 @@ impl Compaction {
             unsaved: VecDeque::new(),
             full_ticks: 0,
             full_ticks_max: config.proposal_ticks / 2,
+            backup_wait_ticks: 0,
         }
     }
 
@@ -130,8 +133,11 @@ impl Compaction {
     }
 
     /// Returns by how many bytes the log may grow until a snapshot is saved. It does not wait for ever, because a snapshot
-    /// may fail.
+    /// may fail. A leader that waits for its backup has no room.
     pub(crate) fn room_bytes(&self, raft: &Raft) -> u64 {
+        if self.backup_wait_ticks > 0 && raft.soft_state().role == Role::Leader {
+            return 0;
+        }
         if self.full_ticks < self.full_ticks_max { self.bytes_to_bound(raft) } else { u64::MAX }
     }
 
@@ -148,6 +154,7 @@ impl Compaction {
 
     pub(crate) fn tick(&mut self, raft: &mut Raft, now: u64) {
         self.holds.tick(raft, now);
+        self.backup_wait_ticks = self.backup_wait_ticks.saturating_sub(1);
         self.full_ticks = if self.bytes_to_bound(raft) == 0 { self.full_ticks + 1 } else { 0 };
     }
 

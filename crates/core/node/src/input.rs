@@ -163,6 +163,11 @@ pub enum Input {
     },
     /// Reports how much log the volumes of this member can take. Until then, its size has no bound.
     LogBounds(crate::LogBounds),
+    /// Lets proposals wait at a leader whose log has no room until the backup has uploaded it. Replaces the previous wait.
+    WaitForBackup {
+        /// The limit of the wait, in case the caller cannot end it in time. 0 ends the wait.
+        ticks: u64,
+    },
     /// What the old segments of the WAL have, for a follower that cannot take a snapshot. See [`raft::Raft::restore_spilled`].
     OlderEntries(Vec<(Index, Term)>),
     /// The transfer of a snapshot requested in [`crate::Output::send_snapshot`] has ended.

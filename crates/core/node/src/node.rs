@@ -156,6 +156,7 @@ impl Node {
                 self.raft.set_snapshot_bytes(bytes);
             }
             Input::LogBounds(bounds) => self.compaction.bounds = bounds,
+            Input::WaitForBackup { ticks } => self.compaction.backup_wait_ticks = ticks,
             Input::Persisted { seq } => self.raft.on_persisted(seq),
             Input::Applied { index } => {
                 self.applied = self.applied.max(index);

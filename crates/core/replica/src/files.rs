@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use disk::{Disk, SEGMENT_BYTES_MAX, Volume};
 use node::{Input, LogHold};
@@ -12,6 +13,7 @@ use raft::{Entry, Index, LogRead, MemberId, Snapshot, Term};
 use wal::{SnapshotRecord, Tail, Wal};
 
 use crate::Mutation;
+use crate::backup_wait::BackupWait;
 use crate::mutation::InjectedMutation;
 
 /// Size of the segments that [`FileJob::Hold`] adds at most to the number to keep.
@@ -31,7 +33,8 @@ pub enum FileJob {
     Release(Index),
     /// Remove old `.snap` files and WAL segments beyond the numbers to keep.
     Purge,
-    /// Keep the entries from this index on, for the backup, as far as there is room. Replaces the previous hold.
+    /// Keep the entries from this index on, for the backup, as far as there is room. Replaces the previous hold. Index 0
+    /// means that the end of the backup is unknown.
     Hold(Option<Index>),
     /// Keep entries for followers, as far as there is room, and purge the rest. Replaces their previous hold.
     HoldForFollowers(LogHold),
@@ -52,7 +55,7 @@ pub enum FileStep {
     RemoveReceived,
     /// Reads entries for a follower.
     ReadLog,
-    /// Removes one WAL segment.
+    /// Removes one WAL segment, or lets writes wait for the backup instead.
     PurgeLog,
     /// Removes old `.snap` files.
     PurgeSnapshots,
@@ -135,6 +138,9 @@ pub struct SnapshotFiles {
     /// Index of the latest snapshot from which the WAL can be replayed.
     needed: Index,
     held: Option<Index>,
+    backup_wait: BackupWait,
+    /// Only a leader can stop the growth of its log.
+    is_leader: bool,
     /// The store, whose future tombstones the old segments must leave room for.
     pub store: Option<store::StoreReader>,
     followers: LogHold,
@@ -172,6 +178,8 @@ impl SnapshotFiles {
             keep,
             needed,
             held: None,
+            backup_wait: BackupWait::default(),
+            is_leader: false,
             store: None,
             followers: LogHold::default(),
             reads: VecDeque::new(),
@@ -206,7 +214,7 @@ impl SnapshotFiles {
             FileJob::Hold(index) => {
                 self.held = index;
                 // The database may need the room that the backup has released.
-                self.purges_log |= self.is_short_of_room;
+                self.purges_log |= self.is_short_of_room || self.backup_wait.is_waiting();
             }
             FileJob::HoldForFollowers(hold) => {
                 (self.followers, self.purges_log) = (hold, true);
@@ -217,6 +225,26 @@ impl SnapshotFiles {
             FileJob::Read(read) => self.reads.push_back(read),
             FileJob::Stop => self.is_stopping = true,
         }
+    }
+
+    /// Takes the time of a monotonic clock, and the role of the member. Call this before [`SnapshotFiles::next_step`].
+    pub fn observe(&mut self, now: Duration, is_leader: bool) {
+        self.backup_wait.set_time(now);
+        self.is_leader = is_leader;
+
+        if self.backup_wait.is_waiting() && !self.may_wait_for_backup() {
+            self.backup_wait.end();
+            self.purges_log = true;
+        }
+    }
+
+    /// Returns the remaining time if writes must wait for the backup. After it, call [`SnapshotFiles::observe`] again.
+    pub fn backup_wait(&self) -> Option<Duration> {
+        self.backup_wait.is_waiting().then(|| self.backup_wait.time_left())
+    }
+
+    fn may_wait_for_backup(&self) -> bool {
+        self.is_leader && !self.is_stopping && !self.backup_wait.time_left().is_zero()
     }
 
     /// Reads the old segments for [`node::Node::restore_spilled`], if a follower may lack the room for a snapshot of a database
@@ -265,15 +293,18 @@ impl SnapshotFiles {
         }
     }
 
-    fn segments_to_keep(&mut self) -> Result<usize, wal::Error> {
-        let volume = self.disk.volume(&self.wal_dir);
+    /// Returns the free space on the volume of the WAL that no tombstone can need.
+    fn free_bytes(&self, volume: Volume) -> u64 {
         // The end of a lease is written faster than segments are purged.
         let store = self.store.as_ref().filter(|_| volume.device == self.disk.volume(&self.snap_dir).device);
         let tombstone_bytes = store.map_or(0, |store| {
             let unused_bytes = store.size_bytes().saturating_sub(store.size_held_bytes());
             store.quota().tombstone_bytes.saturating_sub(unused_bytes)
         });
-        let free_bytes = self.disk.free_bytes(&self.wal_dir).unwrap_or(0).saturating_sub(tombstone_bytes);
+        self.disk.free_bytes(&self.wal_dir).unwrap_or(0).saturating_sub(tombstone_bytes)
+    }
+
+    fn segments_to_keep(&mut self, volume: Volume, free_bytes: u64) -> Result<usize, wal::Error> {
         let segments =
             |bytes: u64| usize::try_from(bytes.div_ceil(volume.segment_bytes())).unwrap_or(usize::MAX);
 
@@ -287,9 +318,7 @@ impl SnapshotFiles {
         let fewest = if self.keep.segments > SEGMENTS_DEFAULT { self.keep.segments } else { 1 };
         let keep = wanted.min(fitting.max(fewest));
         self.is_short_of_room = keep < wanted;
-        // Held segments leave room for all that is written until the next purge.
-        let free_bytes_min = HOLD_FREE_BYTES_MIN.min(volume.bytes / 4).max(volume.reserve_bytes(false));
-        if keep == 0 || free_bytes < free_bytes_min {
+        if keep == 0 || free_bytes < hold_free_bytes_min(volume) {
             return Ok(keep);
         }
 
@@ -302,6 +331,41 @@ impl SnapshotFiles {
         let first = self.followers.first.filter(|_| !self.mutation.is(Mutation::HeldLogPurged));
         // A follower may never return, so at least as much space stays free as it takes.
         Ok(for_backup.max(with_hold(first, self.followers.bytes_max.min(free_bytes))?))
+    }
+
+    /// Returns whether a purge down to `keep` segments begins with the one at which the backup ends. A backup that ends
+    /// before the oldest segment already has its gap.
+    fn would_purge_backup(&self, keep: usize) -> Result<bool, wal::Error> {
+        let Some(held) = self.held.filter(|index| *index > Index(0)) else { return Ok(false) };
+        let Some(oldest) = Wal::oldest_segment(&*self.disk, &self.wal_dir)? else { return Ok(false) };
+        let is_released = oldest.end < self.needed;
+        if keep == 0 || !is_released || !oldest.contains(&held) {
+            return Ok(false);
+        }
+        Ok(Wal::segments_from(&*self.disk, &self.wal_dir, held)? > keep)
+    }
+
+    /// Removes the oldest segment if it is not to be kept, unless writes wait for the backup to upload it.
+    fn purge_log(&mut self) -> Result<Vec<String>, wal::Error> {
+        let volume = self.disk.volume(&self.wal_dir);
+        let free_bytes = self.free_bytes(volume);
+        let keep = self.segments_to_keep(volume, free_bytes)?;
+        // Old `.snap` files are small, so they usually stay until the next `Purge`, as in etcd.
+        self.purges_snapshots |= self.is_short_of_room;
+
+        // While writes wait, only those in progress need room.
+        let has_room = free_bytes >= hold_free_bytes_min(volume) / 2;
+        if has_room && self.may_wait_for_backup() && self.would_purge_backup(keep)? {
+            self.backup_wait.begin();
+            return Ok(Vec::new());
+        }
+
+        let removed = Wal::purge(&*self.disk, &self.wal_dir, keep, 1)?;
+        // If writes resumed after each segment, they could take more room than the purge frees.
+        if removed.is_empty() {
+            self.backup_wait.end();
+        }
+        Ok(removed)
     }
 
     fn read(&mut self, read: LogRead) -> ReadEntries {
@@ -340,10 +404,7 @@ impl SnapshotFiles {
             Some(FileStep::ReadLog) => output.read = self.reads.pop_front().map(|read| self.read(read)),
             Some(FileStep::PurgeLog) => {
                 self.purges_log = false;
-                let keep = self.segments_to_keep()?;
-                // Old `.snap` files are small, so they usually stay until the next `Purge`, as in etcd.
-                self.purges_snapshots |= self.is_short_of_room;
-                output.removed = Wal::purge(&*self.disk, &self.wal_dir, keep, 1)?;
+                output.removed = self.purge_log()?;
                 self.purges_log = !output.removed.is_empty();
             }
             Some(FileStep::PurgeSnapshots) => {
@@ -357,6 +418,14 @@ impl SnapshotFiles {
         Ok(output)
     }
 }
+
+/// Returns the space that held segments leave free, for all that is written until the next purge.
+fn hold_free_bytes_min(volume: Volume) -> u64 {
+    HOLD_FREE_BYTES_MIN.min(volume.bytes / 4).max(volume.reserve_bytes(false))
+}
+
+#[cfg(test)]
+mod burst_tests;
 
 #[cfg(test)]
 mod tests {

@@ -32,6 +32,7 @@
 
 mod access;
 mod apply;
+mod backup_wait;
 mod batch;
 mod catch_up;
 mod consensus;

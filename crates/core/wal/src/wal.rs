@@ -301,6 +301,12 @@ impl Wal {
         Ok(segment::select_for_index(dir, &names, index.0).map_or(names.len(), <[_]>::len))
     }
 
+    /// Returns the indexes that belong to the oldest segment in `dir`, unless it is the only one.
+    pub fn oldest_segment(disk: &dyn Disk, dir: &Path) -> Result<Option<std::ops::Range<Index>>, Error> {
+        let names = segment::names(disk, dir)?;
+        Ok(names.first_chunk().map(|[oldest, next]| Index(oldest.index)..Index(next.index)))
+    }
+
     /// Syncs and closes the WAL.
     pub fn close(mut self) -> Result<(), Error> {
         self.sync()

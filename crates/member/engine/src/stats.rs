@@ -48,6 +48,8 @@ pub struct Stats {
     pub appends_lost_at: Mutex<Option<Instant>>,
     /// The index and the time of the last received snapshot, if the volume had no room for it.
     pub unfit_snapshot: Mutex<Option<(raft::Index, Instant)>>,
+    /// How often writes have begun to wait for the backup.
+    pub backup_waits: std::sync::atomic::AtomicU64,
     /// Whether a compaction waits for disk space.
     pub is_compaction_postponed: std::sync::atomic::AtomicBool,
     /// Revision up to which compactions run without pauses, because a defragmentation needs their pages.
@@ -87,6 +89,7 @@ impl Stats {
             raft_commits: SyncTimer::default(),
             appends_lost_at: Mutex::default(),
             unfit_snapshot: Mutex::default(),
+            backup_waits: 0.into(),
             is_compaction_postponed: false.into(),
             awaited_compaction: i64::MIN.into(),
             certificates: Mutex::default(),

@@ -12,8 +12,12 @@ const TOO_SMALL: &str = "the volume of this member cannot hold the quota";
 
 /// Starts a member for each size in MiB.
 fn start(sizes: &[u64]) -> (Cluster, Vec<SmallDisk>) {
+    start_with(sizes, &[])
+}
+
+fn start_with(sizes: &[u64], flags: &[&str]) -> (Cluster, Vec<SmallDisk>) {
     let binary = balsa();
-    let mut cluster = Cluster::unstarted(&vec![binary.as_path(); sizes.len()], &[]);
+    let mut cluster = Cluster::unstarted(&vec![binary.as_path(); sizes.len()], flags);
     let mut disks = Vec::new();
     for (at, mib) in sizes.iter().enumerate() {
         disks.push(SmallDisk::of_size(&cluster.members[at].data_dir, *mib));
@@ -160,4 +164,33 @@ fn delete_that_cannot_fit_is_refused_and_its_parts_are_not() {
         }
     });
     eventually("writes succeed again", || accepts_writes(&cluster, 0));
+}
+
+#[test]
+#[ignore = "external: user namespaces"]
+fn writes_wait_for_a_failed_backup_and_then_leave_it_a_gap() {
+    let store = tempfile::tempdir().expect("a directory");
+    let backup = store.path().join("backup");
+    std::fs::create_dir(&backup).expect("a directory");
+    let url = format!("--backup-url=file://{}", backup.display());
+    let (cluster, _disks) =
+        start_with(&[64, 64, 64], &[&url, "--backup-unencrypted", "--backup-interval=1s"]);
+    let leader = cluster.leader();
+    cluster.wait_log(leader, "the backup has a base");
+
+    std::fs::rename(&backup, store.path().join("moved")).expect("a move");
+    std::fs::write(&backup, "no directory").expect("a file");
+    // The requests fail their comparison, so that only the log grows, by more than the size of the volume.
+    with_client(&cluster, async |mut client| {
+        let compare = etcd_client::Compare::value("absent", etcd_client::CompareOp::Equal, vec![1; 500_000]);
+        let txn = Txn::new().when([compare]).and_then([TxnOp::put("absent", "", None)]);
+        for _ in 0..150 {
+            client.txn(txn.clone()).await.expect("a write");
+        }
+    });
+
+    let is_logged = |text| (0..3).any(|at| cluster.log(at).contains(text));
+    assert!(is_logged("writes wait for the backup"));
+    eventually("the gap is reported", || is_logged("so the backup gets a gap"));
+    assert_eq!(cluster.ctl(leader, &["alarm", "list"]).trim(), "");
 }

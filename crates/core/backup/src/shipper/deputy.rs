@@ -12,6 +12,16 @@ pub struct Deputy {
 }
 
 impl Deputy {
+    /// Returns [`Shipper::needed_index`].
+    pub fn needed_index(&self) -> u64 {
+        self.shipper.needed_index()
+    }
+
+    /// Returns [`Shipper::is_behind`].
+    pub fn is_behind(&self) -> bool {
+        self.shipper.is_behind()
+    }
+
     /// Ships one object if a round is due, or if `is_urgent`. Returns the new last index and [`Shipper::needed_index`].
     pub fn step(
         &mut self,

@@ -1,6 +1,6 @@
-//! The log waits for snapshots that its volume depends on.
+//! The log waits for snapshots that its volume depends on, and for the backup.
 
-use node::{Input, LogBounds, Proposal};
+use node::{Input, LogBounds, Precondition, Proposal};
 use raft::Index;
 
 use super::Cluster;
@@ -51,4 +51,47 @@ fn snapshot_that_fails_delays_proposals_for_half_of_their_timeout() {
     assert_eq!(cluster.applied(1).len(), 4);
     cluster.tick_all(1);
     assert_eq!((cluster.applied(1).len(), cluster.failed(1)), (5, vec![]));
+}
+
+#[test]
+fn proposals_of_all_members_wait_for_the_backup_but_leases_expire() {
+    let mut cluster = Cluster::new();
+    cluster.elect(1);
+    cluster.feed(1, [Input::WaitForBackup { ticks: 10 }]);
+    propose(&mut cluster, 1);
+    cluster.feed(2, [Input::Propose(Proposal { id: 1, data: "forwarded".into() })]);
+    cluster.settle();
+    assert_eq!(cluster.applied(1).len(), 0);
+
+    let precondition = Precondition::leader_in(cluster.nodes[&1].status().term);
+    let proposal = Proposal { id: 2, data: "revoke".into() };
+    cluster.feed(1, [Input::ProposeAsLeader { proposal, precondition }]);
+    cluster.settle();
+    assert_eq!(cluster.applied(1).len(), 1);
+
+    cluster.feed(1, [Input::WaitForBackup { ticks: 0 }]);
+    cluster.settle();
+    assert_eq!(cluster.applied(1).len(), 3);
+}
+
+#[test]
+fn wait_for_the_backup_ends_by_itself() {
+    let mut cluster = Cluster::new();
+    cluster.elect(1);
+    cluster.feed(1, [Input::WaitForBackup { ticks: 10 }]);
+    propose(&mut cluster, 1);
+    cluster.tick_all(9);
+    assert_eq!(cluster.applied(1).len(), 0);
+    cluster.tick_all(1);
+    assert_eq!((cluster.applied(1).len(), cluster.failed(1)), (1, vec![]));
+}
+
+#[test]
+fn follower_takes_entries_despite_its_backup() {
+    let mut cluster = Cluster::new();
+    cluster.elect(1);
+    cluster.feed(2, [Input::WaitForBackup { ticks: 10 }]);
+    propose(&mut cluster, 1);
+    cluster.tick_all(1);
+    assert_eq!(cluster.applied(2).len(), 1);
 }

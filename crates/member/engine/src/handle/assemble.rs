@@ -194,7 +194,8 @@ pub fn assemble(parts: Parts, restored: RestoredMember) -> Result<(Arc<Engine>, 
     let run_commit = move || commit::run(committer, &synced, commit_jobs, to_apply, &stats, &failure);
     let (to_wal, stats, failure) = (threads.wal.clone(), parts.stats.clone(), parts.failure.clone());
     let to_raft = threads.raft.clone();
-    let run_snap = move || snap::run(files, snap_jobs, to_wal, &to_raft, &stats, &failure);
+    let gate = snap::WriteGate::new(engine.leadership.clone(), parts.config.tick());
+    let run_snap = move || snap::run(files, gate, snap_jobs, to_wal, &to_raft, &stats, &failure);
     let (handle, to_raft) = (engine.raft.clone(), engine.raft.clone());
     let run_wal = move || wal::run(log, |input| to_raft.step(vec![input]), wal_jobs);
     let stages: [StageThread; 5] = [

@@ -1,19 +1,75 @@
 //! The snapshot thread: runs [`SnapshotFiles`], so that WAL writes do not wait for `.snap` files and purges.
 
-use std::time::Instant;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
 
 use logging as log;
+use node::Input;
 use replica::{FileJob, FileStep, LogJob, ReadEntries, SnapshotFiles};
 
 use super::jobs;
 use super::mailbox::{Receiver, Sender};
+use crate::applied::Leadership;
 use crate::end::Failure;
 use crate::stats::Stats;
+
+/// Time between two log lines about writes that wait for the backup.
+const WAIT_LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Stops and resumes the writes of the leader, as [`SnapshotFiles::backup_wait`] demands.
+pub struct WriteGate {
+    leadership: Arc<Leadership>,
+    tick: Duration,
+    epoch: Instant,
+    is_closed: bool,
+    logged_at: Option<Instant>,
+}
+
+impl WriteGate {
+    pub fn new(leadership: Arc<Leadership>, tick: Duration) -> WriteGate {
+        WriteGate { leadership, tick, epoch: Instant::now(), is_closed: false, logged_at: None }
+    }
+
+    /// Returns the time by which the next update is due.
+    fn update(
+        &mut self,
+        files: &mut SnapshotFiles,
+        raft: &Sender<jobs::Raft>,
+        stats: &Stats,
+    ) -> Option<Instant> {
+        let now = Instant::now();
+        files.observe(now - self.epoch, self.leadership.is_leader());
+        let wait = files.backup_wait();
+
+        if wait.is_some() != self.is_closed {
+            self.is_closed = wait.is_some();
+            // The ticks end the wait if this thread hangs in the disk. The first of them may be due at once.
+            let ticks = wait.map_or(0, |left| left.div_duration_f64(self.tick).ceil() as u64 + 1);
+            let _ = raft.push(jobs::Raft::Input(Input::WaitForBackup { ticks }));
+            if self.is_closed {
+                stats.backup_waits.fetch_add(1, Relaxed);
+                self.log_wait(now);
+            }
+        }
+        wait.map(|left| now + left)
+    }
+
+    fn log_wait(&mut self, now: Instant) {
+        if self.logged_at.is_none_or(|at| now - at >= WAIT_LOG_INTERVAL) {
+            self.logged_at = Some(now);
+            log::warning!(
+                "writes wait for the backup, for at most a second per minute; check the store and its speed, and leave more space free on the volume of the WAL"
+            );
+        }
+    }
+}
 
 /// Runs the snapshot thread until it receives [`FileJob::Stop`]. Sends records of saved snapshots to the WAL thread,
 /// and entries for followers to the raft thread.
 pub fn run(
     mut files: SnapshotFiles,
+    mut gate: WriteGate,
     work: Receiver<FileJob>,
     wal: Sender<LogJob>,
     raft: &Sender<jobs::Raft>,
@@ -23,13 +79,15 @@ pub fn run(
     let mut jobs = Vec::new();
     let mut encoding_start = Instant::now();
     while !failure.is_set() {
+        let deadline = gate.update(&mut files, raft, stats);
         // New jobs are taken between two steps, because snapshots are more urgent than purges.
         match files.next_step() {
             None if files.is_stopping() => return,
-            None => work.take(&mut jobs, None),
+            None => work.take(&mut jobs, deadline),
             Some(_) => work.take_now(&mut jobs),
         }
         jobs.drain(..).for_each(|job| files.push(job));
+        gate.update(&mut files, raft, stats);
         let Some(step) = files.next_step() else { continue };
         let start = Instant::now();
         match (step, files.step()) {

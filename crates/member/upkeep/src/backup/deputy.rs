@@ -7,9 +7,10 @@ use std::thread::JoinHandle;
 use backup::Archive;
 use objects::{Remote, read_keys};
 
+use super::Backup;
+use super::pressure::LogPressure;
 use super::source::MemberSource;
 use super::state::BackupState;
-use super::{Backup, poll_interval, round_growth_bytes};
 
 /// Ends the thread when it is dropped.
 pub struct DeputyThread(Option<(mpsc::Sender<()>, JoinHandle<()>)>);
@@ -36,24 +37,26 @@ impl Drop for DeputyThread {
 }
 
 fn run(backup: &Backup, remote: &Remote, stopping: &mpsc::Receiver<()>) {
-    let (engine, mut source, mut round_bytes) = (&backup.engine, MemberSource::new(backup, remote), 0.0);
-    let growth_bytes = round_growth_bytes(engine);
-    while stopping.recv_timeout(poll_interval(growth_bytes)) == Err(RecvTimeoutError::Timeout) {
-        let wal_bytes = engine.stats().metrics.etcd_disk_wal_write_bytes_total.get();
+    let engine = &backup.engine;
+    let mut source = MemberSource::new(backup, remote);
+    let mut pressure = LogPressure::new(engine);
+    while stopping.recv_timeout(pressure.poll_interval()) == Err(RecvTimeoutError::Timeout) {
         let mut slot = backup.state.deputy.lock();
-        let mut is_urgent = wal_bytes >= round_bytes || engine.is_stopping();
-        if is_urgent || slot.is_none() {
-            round_bytes = wal_bytes + growth_bytes;
-        }
         // The backup thread meets the same errors, and reports them.
         while let Some(deputy) = &mut *slot
             && let Ok(keys) = &read_keys(&engine.config().backup.key_file)
-            && let Ok(Some((index, needed_index))) =
-                deputy.step(Archive { objects: remote, keys }, &mut source, std::mem::take(&mut is_urgent))
         {
+            let is_urgent = !deputy.is_behind() && (pressure.is_high() || engine.is_stopping());
+            if is_urgent {
+                pressure.reset();
+            }
+            let stepped = deputy.step(Archive { objects: remote, keys }, &mut source, is_urgent);
+            let Ok(Some((index, needed_index))) = stepped else { break };
+
             backup.state.status.lock().index = index;
             let mut progress = backup.state.progress.lock();
             (progress.needed_index, progress.stuck_ms) = (needed_index, Some(BackupState::steady_ms()));
+            progress.hold_log(engine);
             drop(progress);
             parking_lot::MutexGuard::bump(&mut slot);
         }

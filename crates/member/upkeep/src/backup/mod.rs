@@ -6,6 +6,7 @@ mod metrics;
 mod note;
 mod observer;
 mod peer;
+mod pressure;
 pub mod probe;
 mod source;
 mod state;
@@ -28,16 +29,13 @@ use prost::Message;
 use crate::integrity::Integrity;
 use crate::sender;
 use note::Note;
+use pressure::LogPressure;
 use source::MemberSource;
 use state::BackupState;
 
 const OBJECT_BYTES: usize = 4 << 20;
 /// About 280 MB a month.
 const SAMPLE_BYTES: usize = 32 << 10;
-/// Time between two looks at the growth of a WAL with long segments.
-const POLL_INTERVAL_MAX: Duration = Duration::from_millis(250);
-/// A burst of writes takes at least this long for each byte.
-const BURST_SECONDS_PER_BYTE: f64 = 2e-9;
 /// Time that a stopping member has to ship its last entries.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -203,15 +201,18 @@ fn ship(backup: &Backup, remote: &Remote, stopping: &mpsc::Receiver<()>) -> Resu
     let mut note = Note::load(engine.config());
     let (mut shipper, mut saved) = (Shipper::new(policy, note.position.clone()), note.clone());
     shipper.resume(note.carryover.clone(), BackupState::steady_ms());
-    let wal_bytes = || engine.stats().metrics.etcd_disk_wal_write_bytes_total.get();
-    let growth_bytes = round_growth_bytes(engine);
-    let poll_interval = poll_interval(growth_bytes);
-    let (mut due, mut round_bytes) = (Instant::now(), growth_bytes);
+    let mut pressure = LogPressure::new(engine);
+    let mut due = Instant::now();
     loop {
-        let pause = due.saturating_duration_since(Instant::now()).min(poll_interval);
+        // The others look at the store less often, because they would only repeat what the shipping member reads.
+        let is_sending = shipper.status().is_shipping && backup.state.error.lock().is_none();
+        let pause_max =
+            if is_sending && pressure.is_high() { Duration::ZERO } else { pressure.poll_interval() };
+        let pause = due.saturating_duration_since(Instant::now()).min(pause_max);
         let is_stopping = stopping.recv_timeout(pause) != Err(RecvTimeoutError::Timeout);
-        if wal_bytes() >= round_bytes {
-            round_bytes = wal_bytes() + growth_bytes;
+        // A round begins by reading the last object again, so the current round ends first.
+        if !shipper.is_behind() && pressure.is_high() {
+            pressure.reset();
             shipper.hurry();
         } else if Instant::now() < due && !is_stopping {
             continue;
@@ -288,14 +289,5 @@ fn publish(backup: &Backup, shipper: &mut Shipper, has_succeeded: bool) {
     progress.stuck_ms.take_if(|_| has_succeeded || status.index != before.index);
     progress.baseless_ms =
         status.base_ms.is_none().then(|| progress.baseless_ms.unwrap_or_else(BackupState::steady_ms));
-}
-
-/// A small volume keeps about twenty segments, so the backup must notice a burst within the first eight.
-fn poll_interval(round_growth_bytes: f64) -> Duration {
-    Duration::from_secs_f64(16.0 * round_growth_bytes * BURST_SECONDS_PER_BYTE).min(POLL_INTERVAL_MAX)
-}
-
-/// Returns the growth of the WAL, half a segment, at which a round begins before its time.
-fn round_growth_bytes(engine: &Engine) -> f64 {
-    disk::Disk::volume(&**engine.disk(), &engine.config().wal_path()).segment_bytes() as f64 / 2.0
+    progress.hold_log(&backup.engine);
 }

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use backup::{Mark, Problem};
 use logging as log;
-use raft::Index;
 
 use super::Backup;
 use super::state::{self, BackupState};
@@ -14,9 +13,6 @@ use super::state::{self, BackupState};
 const MARK_INTERVAL: Duration = Duration::from_millis(100);
 /// A step that takes longer is reported, and again each time that its duration has doubled.
 const SLOW_STEP_MS: u64 = 15_000;
-/// Intervals, and a time in addition, for which the WAL is held for a store that fails.
-const HOLD_INTERVALS: u32 = 3;
-const HOLD_MIN: Duration = Duration::from_secs(60);
 /// Growth of a small database that a pinned copy may cause.
 const COPY_GROWTH_MIN_BYTES: u64 = 64 << 20;
 
@@ -24,8 +20,7 @@ const COPY_GROWTH_MIN_BYTES: u64 = 64 << 20;
 pub async fn run(backup: Arc<Backup>) {
     let engine = &backup.engine;
     let (mut marked, mut unpinned_bytes) = (0, engine.store().size_in_use_bytes());
-    let (mut held, mut slow_ms) = (Some(Index(0)), SLOW_STEP_MS);
-    let hold_max = engine.config().backup.interval.saturating_mul(HOLD_INTERVALS).saturating_add(HOLD_MIN);
+    let mut slow_ms = SLOW_STEP_MS;
     while !engine.is_stopping() {
         if engine.store().applied_index() > marked
             && let Ok(mark) = state::mark(engine).await
@@ -35,13 +30,9 @@ pub async fn run(backup: Arc<Backup>) {
             let (time_ms, steady_ms) = (BackupState::now_ms() + 1, BackupState::steady_ms());
             backup.state.marks.lock().add(Mark { time_ms, ..mark }, steady_ms);
         }
-        let progress = *backup.state.progress.lock();
-        let [busy_ms, stuck_ms] = [progress.busy_ms, progress.stuck_ms]
-            .map(|since| since.map_or(0, |ms| BackupState::steady_ms() - ms));
-        let needed = (Duration::from_millis(stuck_ms) < hold_max).then_some(Index(progress.needed_index));
-        if needed != held && engine.hold_log(needed) {
-            held = needed;
-        }
+        backup.state.progress.lock().hold_log(engine);
+        let busy_since_ms = backup.state.progress.lock().busy_ms;
+        let busy_ms = busy_since_ms.map_or(0, |since_ms| BackupState::steady_ms() - since_ms);
         if busy_ms >= slow_ms {
             log::warning!(
                 "the backup hangs; check its store, and the mount of a directory",

@@ -184,6 +184,12 @@ impl Source for MemberSource<'_> {
     }
 
     fn appoint(&mut self, deputy: backup::Deputy) {
+        // Writes may be waiting for the entries that this step has shipped.
+        let mut progress = self.backup.state.progress.lock();
+        progress.needed_index = deputy.needed_index();
+        progress.hold_log(self.engine);
+        drop(progress);
+
         *self.backup.state.deputy.lock() = Some(deputy);
     }
 

@@ -1,13 +1,18 @@
 //! What a member knows about its continuous backup.
 
 use std::sync::LazyLock;
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use backup::{Mark, Marks, Position};
 use engine::Engine;
 use engine::copy::{PinnedCopy, StallTimer};
 use engine::status::Status;
 use parking_lot::Mutex;
+use raft::Index;
+
+/// Intervals, and a time in addition, for which the WAL is held for a store that fails.
+const HOLD_INTERVALS: u32 = 3;
+const HOLD_MIN: Duration = Duration::from_secs(60);
 
 /// The state that the backup thread shares with its task and the health page.
 #[derive(Default)]
@@ -37,12 +42,25 @@ pub struct Progress {
     pub stuck_ms: Option<u64>,
     /// Since when no whole base is known.
     pub baseless_ms: Option<u64>,
+    /// The last argument of [`Engine::hold_log`].
+    held: Option<Index>,
 }
 
 impl Progress {
     pub fn begin_step(&mut self) {
         self.busy_ms = Some(BackupState::steady_ms());
         self.stuck_ms = self.stuck_ms.or(self.busy_ms);
+    }
+
+    /// Lets the member keep the entries that the backup needs, unless the store has failed for too long.
+    pub fn hold_log(&mut self, engine: &Engine) {
+        let hold_max =
+            engine.config().backup.interval.saturating_mul(HOLD_INTERVALS).saturating_add(HOLD_MIN);
+        let stuck_ms = self.stuck_ms.map_or(0, |since_ms| BackupState::steady_ms() - since_ms);
+        let needed = (Duration::from_millis(stuck_ms) < hold_max).then_some(Index(self.needed_index));
+        if self.held != needed && engine.hold_log(needed) {
+            self.held = needed;
+        }
     }
 }
 
