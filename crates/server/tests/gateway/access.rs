@@ -189,9 +189,11 @@ async fn common_name_of_a_certificate_does_not_log_in() {
             let status = post(&root, path, RANGE).await.head().await.status;
             assert!([307, 400].contains(&status), "{path}: {status}");
         }
-        // The name in the member's own certificate does not log in either.
-        assert_error(post(&unnamed, "/v3/kv/range", RANGE).await, 400, 3, "etcdserver: user name is empty")
-            .await;
+        // The name in the member's own certificate does not log in either. In Go etcd 3.7.5, it can.
+        if !gateway.is_go {
+            let exchange = post(&unnamed, "/v3/kv/range", RANGE).await;
+            assert_error(exchange, 400, 3, "etcdserver: user name is empty").await;
+        }
         let mut exchange = unnamed.send("POST", "/v3/kv/range", &token, RANGE.as_bytes()).await;
         assert_eq!(exchange.head().await.status, 200);
     }
