@@ -16,6 +16,8 @@ use crate::member::Member;
 
 const FOREIGN_ORIGIN: &str = "this request comes from a web page of another origin, and authentication is off. Add that \
                               origin with its port to --cors, or enable authentication. --cors=* admits all pages, as Go etcd does";
+const UNKNOWN_NAME: &str = "this member does not know the name in the header Host, which a web page may have pointed at \
+                            it. Use its address or an advertised name, or admit the name with --host-whitelist=*,NAME";
 
 /// Returns the response to a request that is not served at all.
 pub fn refusal(member: &Member, headers: &HeaderMap, path: &str, client: &Client) -> Option<Response<Body>> {
@@ -29,14 +31,17 @@ pub fn refusal(member: &Member, headers: &HeaderMap, path: &str, client: &Client
     if !client.is_encrypted {
         let host = Host::of(headers);
         let allowed = &config.host_whitelist;
-        let is_allowed = allowed.is_empty() || allowed.iter().any(|name| name == "*" || host.is(name));
+        if !allowed.is_empty() && !allowed.iter().any(|name| name == "*" || host.is(name)) {
+            return Some(misdirected(host.name));
+        }
+
         // A call has an origin, or needs a login. The other paths are read with GET.
         let is_rebound = !is_call
             && is_browser(headers)
             && !admits_all_pages(config)
             && host.names_loopback_listener(&client.local)
             && !host.is_known(member);
-        return (!is_allowed || is_rebound).then(|| misdirected(host.name));
+        return is_rebound.then(|| unknown_name(host.name));
     }
 
     let has_common_name = client.certificate.as_ref().is_some_and(|cert| !cert.common_name.is_empty());
@@ -69,7 +74,7 @@ pub fn peer_refusal(
     let is_public = matches!(path, "/members" | "/version");
     let may_be_page = is_page || !is_public && host.names_loopback_listener(&client.local);
     let is_rebound = !client.is_encrypted && may_be_page && !host.is_known(member);
-    is_rebound.then(|| misdirected(host.name))
+    is_rebound.then(|| unknown_name(host.name))
 }
 
 fn is_browser(headers: &HeaderMap) -> bool {
@@ -130,6 +135,15 @@ fn foreign_origin(headers: &HeaderMap) -> Response<Body> {
     let origin = headers.get(header::ORIGIN).and_then(|origin| origin.to_str().ok()).unwrap_or_default();
     logging::warning!("rejecting HTTP request", "origin" = origin, "error" = FOREIGN_ORIGIN);
     text_response(StatusCode::FORBIDDEN, format!("{FOREIGN_ORIGIN}\n"))
+}
+
+fn unknown_name(host: &str) -> Response<Body> {
+    logging::warning!(
+        "rejecting HTTP request to prevent DNS rebinding attacks",
+        "host" = host,
+        "error" = UNKNOWN_NAME
+    );
+    text_response(StatusCode::MISDIRECTED_REQUEST, format!("{UNKNOWN_NAME}\n"))
 }
 
 fn misdirected(host: &str) -> Response<Body> {
