@@ -3,6 +3,8 @@
 //!
 //! Used when a member starts for the first time, and when a snapshot is restored.
 
+mod beginning;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
@@ -13,6 +15,8 @@ use raft::{ConfChange, ConfChangeKind, Entry, EntryKind, HardState, Index, Membe
 use sha1::{Digest, Sha1};
 use store::Member;
 use wal::{Wal, codec};
+
+pub use self::beginning::{Beginning, Sameness};
 
 /// Why the members of a new cluster are invalid. The texts are etcd's, except the first.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]

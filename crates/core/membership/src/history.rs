@@ -1,31 +1,8 @@
 //! Tells whether a cluster has all that a stopped member has committed. Only then may its files make way for a copy.
 
-use serde::{Deserialize, Serialize};
+use bootstrap::{Beginning, Sameness};
 
 use crate::{Answers, Running};
-
-/// How a cluster has begun. Clusters with the same names and token have the same ids, and differ only in this.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Beginning {
-    /// See [`wal::origin`].
-    pub origin: Option<String>,
-    /// The hash of the first request in the log.
-    pub first_request: Option<u64>,
-}
-
-impl Beginning {
-    /// Returns whether the member has bootstrapped its cluster without data.
-    pub fn is_empty(&self) -> bool {
-        self.origin.as_deref() == Some(wal::origin::EMPTY)
-    }
-
-    fn differs_from(&self, other: &Beginning) -> bool {
-        let origins = self.origin.as_ref().zip(other.origin.as_ref());
-        let requests = self.first_request.zip(other.first_request);
-        origins.is_some_and(|(one, other)| wal::origin::differ(one, other))
-            || requests.is_some_and(|(one, other)| one != other)
-    }
-}
 
 /// What the files of a stopped member still tell about its past.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -97,7 +74,7 @@ impl History {
     fn compare_with(&self, leader: &Running) -> Relation {
         let (term, index) = self.committed;
         let (last_term, last_index) = leader.log_end;
-        if self.beginning.differs_from(&leader.beginning) {
+        if self.beginning.compare(&leader.beginning) == Sameness::Different {
             return Relation::Conflicts;
         }
         if last_term < term {

@@ -18,7 +18,7 @@ mod tests;
 mod view;
 mod wait;
 
-pub use self::history::{Beginning, History, Relation};
+pub use self::history::{History, Relation};
 pub use self::list::{List, Listed};
 pub use self::report::{Answer, Answers, Bootstrap, Data, Report, Running, State};
 pub use self::table::{HOLD_MS, Reconciler, Removal, Step};

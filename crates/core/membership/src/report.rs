@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use bootstrap::Beginning;
 use serde::{Deserialize, Serialize};
 use store::Member;
 
-use crate::{Beginning, List, Listed};
+use crate::{List, Listed};
 
 /// What a member says about itself.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

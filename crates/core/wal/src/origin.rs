@@ -30,9 +30,3 @@ pub fn encode(hash: u64, description: &str) -> Vec<u8> {
 pub fn read(disk: &dyn Disk, dir: &Path) -> Option<String> {
     Metadata::decode(crate::metadata(disk, dir).ok()?).ok()?.origin
 }
-
-/// Returns whether two texts describe different states. An empty text describes none.
-pub fn differ(one: &str, other: &str) -> bool {
-    matches!((one, other), (EMPTY, UNRECORDED) | (UNRECORDED, EMPTY))
-        || one.split_once(' ').zip(other.split_once(' ')).is_some_and(|(one, other)| one.0 != other.0)
-}

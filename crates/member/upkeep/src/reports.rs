@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
+use bootstrap::Beginning;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use grpc::response_body::Body;
 use http::{Request, Response, StatusCode};
-use membership::{Answer, Answers, Beginning, Bootstrap, List, Report, Running, State};
+use membership::{Answer, Answers, Bootstrap, List, Report, Running, State};
 
 use engine::end::StartError;
 use engine::peer::client::Dialer;
@@ -124,11 +125,10 @@ fn parse_members(response: &Response<Bytes>) -> Result<Report, StartError> {
     }
 
     let members: Option<Vec<store::Member>> = serde_json::from_slice(response.body())?;
-    let origin = Some(header_str(headers, identity::ORIGIN).to_owned()).filter(|origin| !origin.is_empty());
     let running = Running {
         cluster: u64::from_str_radix(header_str(headers, identity::CLUSTER_ID), 16)?,
         members: members.unwrap_or_default(),
-        beginning: Beginning { origin, first_request: None },
+        beginning: Beginning::of_origin(header_str(headers, identity::ORIGIN)),
         ..Running::default()
     };
     Ok(Report { name, list: None, state: State::Runs(running), bootstrap: None })

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use backend::{Backend, Bucket, Reader};
+use bootstrap::{Beginning, Sameness};
 use bytes::Bytes;
 use disk::{Disk, OsDisk};
 use golang::Url;
@@ -76,8 +77,10 @@ fn members_restored_with_and_without_nospace_refuse_each_other() {
         restore(&options, &mut |_| (), &Cancel::default()).unwrap();
         wal::origin::read(&OsDisk, &dir.path().join("new/log")).unwrap()
     };
-    assert!(!wal::origin::differ(&origin(&[]), &origin(&[])));
-    assert!(wal::origin::differ(&origin(&[]), &origin(&[&[0x08, 7, 0x10, 1]])));
+    let compare =
+        |one: String, other: String| Beginning::of_origin(&one).compare(&Beginning::of_origin(&other));
+    assert_eq!(compare(origin(&[]), origin(&[])), Sameness::Unknown);
+    assert_eq!(compare(origin(&[]), origin(&[&[0x08, 7, 0x10, 1]])), Sameness::Different);
     assert!(origin(&[&[0x08, 7, 0x10, 1]]).contains("NOSPACE") && !origin(&[]).contains("NOSPACE"));
 }
 

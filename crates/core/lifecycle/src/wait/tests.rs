@@ -1,6 +1,7 @@
 //! Tests of the rows, for the member m1.
 
-use membership::{Answer, Answers, Beginning, Bootstrap, HOLD_MS, History, Report, Running, State};
+use bootstrap::Beginning;
+use membership::{Answer, Answers, Bootstrap, HOLD_MS, History, Report, Running, State};
 use replica::Finding;
 
 use self::Expected::{Asks, Does, Waits};

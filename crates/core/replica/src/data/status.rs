@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use bootstrap::{Beginning, Sameness};
 use raft::{Index, Loss, Term};
 use serde::{Deserialize, Serialize};
 
@@ -168,12 +169,9 @@ impl DataStatus {
         !self.is_damaged() && !self.opponents.is_empty()
     }
 
-    /// Fails if another member's [`DataStatus::first_request`] is known to differ from this one.
-    pub fn admit_first_request(&self, other: Option<u64>) -> Result<(), Finding> {
-        match self.first_request.zip(other) {
-            Some((own, other)) if own != other => Err(Finding::OtherBeginning),
-            _ => Ok(()),
-        }
+    /// Compares the history of this member with that of one that has this [`DataStatus::first_request`].
+    pub fn compare_history(&self, first_request: Option<u64>) -> Sameness {
+        Beginning::of_first_request(self.first_request).compare(&Beginning::of_first_request(first_request))
     }
 
     /// Returns whether a Raft snapshot may go to `receiver`, which `is_needed` if no quorum commits without it.

@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use backend::SnapshotSource;
+use bootstrap::Sameness;
 use raft::Index;
 use store::{Digest, PinnedState};
 
@@ -422,7 +423,11 @@ impl Comparison {
 /// Returns false if `witness` has seen a cluster begin to which `accused` may never have belonged.
 fn can_accuse(witness: &DataStatus, accused: &DataStatus) -> bool {
     let has_just_joined = accused.is_copy && accused.first_request.is_none();
-    witness.first_request.is_none() || witness.first_request == accused.first_request || has_just_joined
+    match witness.compare_history(accused.first_request) {
+        Sameness::Same => true,
+        Sameness::Different => false,
+        Sameness::Unknown => witness.first_request.is_none() || has_just_joined,
+    }
 }
 
 pub(crate) fn is_same_state(a: &Digest, b: &Digest) -> bool {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bootstrap::{Beginning, Sameness};
 use http::{HeaderMap, HeaderValue};
 use parking_lot::Mutex;
 use raft::MemberId;
@@ -135,9 +136,10 @@ impl Identity {
             }
             return Err(Incompatible::Cluster);
         }
-        if let Some(own) =
-            self.origin.as_ref().filter(|own| wal::origin::differ(own, header_str(headers, ORIGIN)))
-        {
+
+        let own = self.origin.as_deref().unwrap_or_default();
+        let theirs = Beginning::of_origin(header_str(headers, ORIGIN));
+        if Beginning::of_origin(own).compare(&theirs) == Sameness::Different {
             if !self.may_log_origin() {
                 return Err(Incompatible::Origin);
             }
@@ -146,7 +148,7 @@ impl Identity {
                  source and the flags that this line shows for the other. If only one of them was restored, restore all members, \
                  or replace that one by giving its name to 'etcdctl member replace'. Keep the files of the other, which may have later writes",
                 "local-member-id" = self.id.to_string(),
-                "local-member-restored" = own.clone(),
+                "local-member-restored" = own.to_owned(),
                 "remote-peer-id" = header_str(headers, SERVER_FROM).to_owned(),
                 "remote-peer-restored" = header_str(headers, ORIGIN).to_owned()
             );
@@ -212,15 +214,18 @@ impl Peers {
     /// two logs wherever their terms happen to be equal.
     pub fn check_history(&self, headers: &HeaderMap) -> Result<(), replica::Finding> {
         let theirs = header_str(headers, HISTORY).parse().ok();
-        self.0.deps.files.database.data_status().admit_first_request(theirs).inspect_err(|finding| {
+        let database = &self.0.deps.files.database;
+        if database.data_status().compare_history(theirs) == Sameness::Different {
+            let finding = replica::Finding::OtherBeginning;
             if self.identity().may_log_origin() {
                 log::error!(
                     "refused a member of another history",
                     "remote-peer-id" = header_str(headers, SERVER_FROM).to_owned(),
-                    "reason" = finding.explain(self.0.deps.files.database.member_name())
+                    "reason" = finding.explain(database.member_name())
                 );
             }
-        })?;
+            return Err(finding);
+        }
 
         // Members that join after a recovery learn of it in this way.
         let theirs = header_str(headers, REWOUND).parse().ok().min(Some(crate::unix_seconds()));

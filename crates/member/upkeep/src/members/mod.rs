@@ -6,6 +6,7 @@ pub mod recoveries;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bootstrap::Beginning;
 use engine::Engine;
 use engine::feature::{Feature, Route, health_field};
 use engine::status::Status;
@@ -14,8 +15,7 @@ use golang::hex;
 use http::StatusCode;
 use logging as log;
 use membership::{
-    Answer, Beginning, Cause, Data, List, Listed, Reconciler, Removal, Report, Running, State, Step, View,
-    Wait,
+    Answer, Cause, Data, List, Listed, Reconciler, Removal, Report, Running, State, Step, View, Wait,
 };
 use parking_lot::Mutex;
 use raft::{ConfChangeKind, MemberId};

@@ -3,9 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use membership::{
-    Answer, Answers, Beginning, Data, List, Reconciler, Removal, Report, Running, State, Step, View,
-};
+use bootstrap::Beginning;
+use membership::{Answer, Answers, Data, List, Reconciler, Removal, Report, Running, State, Step, View};
 use node::Input;
 use proto::membershippb::{Attributes, ClusterMemberAttrSetRequest};
 use raft::{ConfChange, ConfChangeKind, MemberId, Role};
