@@ -71,6 +71,6 @@ jobs:
           tar -xzf "balsa-$version.tgz"
           sed -i "s,^  repository: balsa$,  repository: $image," balsa/values.yaml balsa/Chart.yaml
           helm package balsa --destination published
-          helm template balsa "published/balsa-$version.tgz" --set insecure=true | grep -F "image: \"$image:$version\""
+          helm template balsa "published/balsa-$version.tgz" --set insecure=true,clusterState=existing | grep -F "image: \"$image:$version\""
           helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$GH_TOKEN"
           helm push "published/balsa-$version.tgz" "oci://$image/charts"

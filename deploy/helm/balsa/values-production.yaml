@@ -5,7 +5,7 @@ podAntiAffinity: hard
 
 # With Argo CD or `helm template`, give the day of the installation. After that day, pods that have lost all volumes wait
 # instead of starting an empty cluster. `helm install` needs no date.
-# bootstrapUntil: YYYY-MM-DD
+# bootstrapUntil: "YYYY-MM-DD"
 
 persistence:
   # A member that rejoins keeps its old files beside the new ones.

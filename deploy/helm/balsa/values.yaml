@@ -10,8 +10,9 @@ replicaCount: 3
 # Makes only the first pods members, to stage a shrink. 0 means all pods.
 memberCount: 0
 # Pods that are all empty may bootstrap a cluster until this time, such as 2027-02-05T12:00:00Z, or until the end of this
-# day in UTC, such as 2027-02-05. By default, they may for an hour after `helm install`, or until the first upgrade.
-# With Argo CD or `helm template`, the default has no end, so set this value.
+# day in UTC, such as "2027-02-05". Midnight UTC also means the whole day that it begins. By default, they may for an hour
+# after `helm install`, or until an upgrade finds that a pod has been ready.
+# With Argo CD or `helm template`, set this value or `clusterState: existing`.
 bootstrapUntil: ""
 # "existing" forbids a bootstrap, so that empty pods wait for data. Changing it to "new" permits one for an hour, unless
 # bootstrapUntil is set. The default is "new" for an installation and until bootstrapUntil, and otherwise "existing".

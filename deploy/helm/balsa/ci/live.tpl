@@ -29,8 +29,14 @@ pulling:
 crashed:
   containerStatuses: [{name: etcd, state: {waiting: {reason: CrashLoopBackOff}}, lastState: {terminated: {exitCode: 1}}}]
 waiting:
-  conditions: [{type: Ready, status: "False"}]
+  conditions: [{type: Ready, status: "False", lastTransitionTime: "2026-03-01T17:00:00Z"}]
   containerStatuses: [{name: etcd, state: {running: {startedAt: "2026-03-01T17:00:00Z"}}}]
+was-ready:
+  conditions: [{type: Ready, status: "False", lastTransitionTime: "2026-03-01T17:05:00Z"}]
+  containerStatuses: [{name: etcd, state: {running: {startedAt: "2026-03-01T17:00:00Z"}}}]
+was-ready-and-crashed:
+  conditions: [{type: Ready, status: "False", lastTransitionTime: "2026-03-01T17:05:00Z"}]
+  containerStatuses: [{name: etcd, state: {waiting: {}}, lastState: {terminated: {startedAt: "2026-03-01T17:00:00Z"}}}]
 ready:
   conditions: [{type: Ready, status: "True"}]
   containerStatuses: [{name: etcd, state: {running: {startedAt: "2026-03-01T17:00:00Z"}}}]

@@ -6,11 +6,13 @@ Empty pods bootstrap a cluster only if both of these permit it:
 
 {{/* Without persistence, there are no volumes to wait for. Without lookup, the result must not depend on the clock. */}}
 {{- define "balsa.clusterState" -}}
-{{- $until := .Values.bootstrapUntil }}
+{{- $until := include "balsa.requestedBootstrapUntil" . }}
 {{- $isRequested := and $until (not (and (include "balsa.hasPassed" $until) (include "balsa.canLookUp" .))) }}
 {{- if .Values.clusterState }}
   {{- .Values.clusterState }}
-{{- else if or .Release.IsInstall (not .Values.persistence.enabled) $isRequested (include "balsa.hasNeverStarted" .) -}}
+{{- else if or .Release.IsInstall (not .Values.persistence.enabled) $isRequested -}}
+  new
+{{- else if or (include "balsa.hasNeverStarted" .) (include "balsa.isBootstrapping" .) -}}
   new
 {{- else -}}
   existing
@@ -21,9 +23,9 @@ Empty pods bootstrap a cluster only if both of these permit it:
 {{- define "balsa.bootstrapUntil" -}}
 {{- $live := include "balsa.liveBootstrapUntil" . }}
 {{- if .Values.bootstrapUntil }}
-  {{- .Values.bootstrapUntil }}
+  {{- include "balsa.requestedBootstrapUntil" . }}
 {{- else if not (and .Values.persistence.enabled (include "balsa.canLookUp" .)) }}
-  {{- /* Argo CD would apply a new time whenever it renders the chart, so the permission would never end. */}}
+  {{- /* Argo CD would apply a new time whenever it renders the chart. See balsa.checkBootstrap. */}}
 {{- else if eq (include "balsa.clusterState" .) "existing" }}
   {{- /*
   Waiting containers may have started with "new", and would bootstrap as soon as the time is removed. Only a sole member
@@ -37,6 +39,65 @@ Empty pods bootstrap a cluster only if both of these permit it:
   {{- include "balsa.formatTime" (now | dateModify "1h") }}
 {{- else }}
   {{- $live }}
+{{- end }}
+{{- end }}
+
+{{/* The value bootstrapUntil. Midnight UTC means the whole day, because Kustomize turns a date without quotes into that time. */}}
+{{- define "balsa.requestedBootstrapUntil" -}}
+{{ .Values.bootstrapUntil | default "" | trimSuffix "T00:00:00Z" }}
+{{- end }}
+
+{{/* Refuses a permission without an end. Pods that lose all volumes would serve an empty cluster. */}}
+{{- define "balsa.checkBootstrap" -}}
+{{- $isNew := eq (include "balsa.clusterState" .) "new" }}
+{{- if and $isNew .Values.persistence.enabled (not (include "balsa.bootstrapUntil" .)) }}
+  {{- $prefix := include "balsa.valuePrefix" . }}
+  {{- fail (join "\n" (list
+    (printf "If this release already runs, or gets restored data, set `%sclusterState: existing`, which restarts no pod." $prefix)
+    (printf "For a new cluster, set %sbootstrapUntil to the day of the installation in UTC, in the form \"YYYY-MM-DD\"." $prefix)
+    "Helm cannot look into Kubernetes here, as with Argo CD or `helm template`, so the chart cannot end the permission to bootstrap."
+    "Pods that lose all volumes would then start an empty cluster at any time."
+  )) }}
+{{- end }}
+{{- end }}
+
+{{/*
+Not empty if the hour to bootstrap still runs, and the pods have not formed a cluster yet. A time that is further ahead
+comes from a bootstrapUntil that this upgrade clears. Five more minutes allow for the clocks of different machines.
+*/}}
+{{- define "balsa.isBootstrapping" -}}
+{{- $until := include "balsa.liveBootstrapUntil" . | include "balsa.unixTime" | int64 }}
+{{- $secondsLeft := sub $until (now | unixEpoch) }}
+{{- $isWithinHour := and (gt $secondsLeft 0) (le $secondsLeft (mul 65 60)) }}
+{{- if and (eq (include "balsa.liveClusterState" .) "new") $isWithinHour (not .Values.bootstrapUntil) }}
+  {{- $readyPods := 0 }}
+  {{- range $ordinal := until 7 }}
+    {{- if include "balsa.livePod" (list $ $ordinal) | fromJson | include "balsa.hasBeenReady" }}
+      {{- $readyPods = add1 $readyPods }}
+    {{- end }}
+  {{- end }}
+
+  {{- /* The probe of a corrected installation also accepts a pod that only waits for the others. */}}
+  {{- $isCorrected := include "balsa.liveStatefulSet" . | contains "/readyz?bootstrap" }}
+  {{- $needed := $isCorrected | ternary (include "balsa.liveMemberCount" . | int) 1 }}
+  {{- if lt $readyPods $needed }}true{{ end }}
+{{- end }}
+{{- end }}
+
+{{/* Takes a pod. Not empty if it is ready, or has turned unready after a start of etcd. */}}
+{{- define "balsa.hasBeenReady" -}}
+{{- $starts := list }}
+{{- range dig "status" "containerStatuses" list . }}
+  {{- if eq .name "etcd" }}
+    {{- $starts = compact (list ((.state).running).startedAt ((.state).terminated).startedAt ((.lastState).terminated).startedAt) }}
+  {{- end }}
+{{- end }}
+{{- range dig "status" "conditions" list . }}
+  {{- if eq .type "Ready" }}
+    {{- /* Kubernetes writes all times in one format and in UTC, so their texts can be compared. */}}
+    {{- $hasChangedLater := and $starts (gt (.lastTransitionTime | default "") (sortAlpha $starts | first)) }}
+    {{- if or (eq .status "True") $hasChangedLater }}true{{ end }}
+  {{- end }}
 {{- end }}
 {{- end }}
 

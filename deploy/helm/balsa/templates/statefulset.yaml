@@ -1,6 +1,7 @@
 {{- include "balsa.checkValues" . }}
 {{- include "balsa.checkIgnoredValues" . }}
 {{- include "balsa.checkSecrets" . }}
+{{- include "balsa.checkBootstrap" . }}
 {{- include "balsa.checkImmutableFields" . }}
 {{- include "balsa.checkClientTls" . }}
 {{- include "balsa.checkPeerUrls" . }}
