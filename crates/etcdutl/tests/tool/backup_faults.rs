@@ -245,7 +245,7 @@ fn members_restored_to_different_states_refuse_each_other() {
     restore(dir, &mut cluster, 1, "--at-revision=3");
     cluster.members.iter_mut().for_each(|member| member.wait_healthy().unwrap());
     wait_shipped(&cluster);
-    assert_eq!(tool(dir, "export", &["s.db"])["revision"], 1_000_000_003);
+    assert_eq!(tool(dir, "export", &["s.db"])["revision"], 1_000_000_004);
 }
 
 /// Starts a member whose backup has the key `original`, but whose database calls it `damaged`, with valid checksums.

@@ -44,7 +44,29 @@ fn backup_of_format_1_is_restored_by_revision_and_by_time() {
     assert_eq!(tool(dir, "log", &["--prefix=a", "--since", time])["revision"], 5);
     assert!(run(etcdutl(), &["dump", "db", "3.db", "--bucket=authUsers"], dir).contains("alice"));
     assert_eq!(tool(dir, "restore", &["--data-dir=data"])["revision"], 5);
-    assert!(run(etcdutl(), &["check", "data"], dir).contains("revision 1000000005"));
+    assert!(run(etcdutl(), &["check", "data"], dir).contains("revision 1000000006"));
+}
+
+#[test]
+fn printed_bump_gives_the_same_compaction_as_the_default() {
+    let scratch = copy();
+    let dir = scratch.path();
+    let compaction = |name: &str| {
+        let db = dir.join(name).join("member/snap/db");
+        let tx = backend::Reader::open(&disk::OsDisk, &db).unwrap().read();
+        let stored =
+            tx.get(backend::Bucket::Meta, backend::schema::meta::SCHEDULED_COMPACT).unwrap().unwrap();
+        i64::from_be_bytes(stored[..8].try_into().unwrap())
+    };
+
+    assert_eq!(tool(dir, "restore", &["--data-dir=first"])["bump_revision"], 1_000_000_001);
+    assert_eq!(compaction("first"), 1_000_000_005);
+
+    tool(dir, "restore", &["--data-dir=second", "--bump-revision=1000000001"]);
+    assert_eq!(compaction("second"), 1_000_000_005);
+
+    tool(dir, "restore", &["--data-dir=other", "--bump-revision=7"]);
+    assert_eq!(compaction("other"), 12);
 }
 
 #[test]

@@ -21,7 +21,7 @@ fn snapshot_passes_through_a_pipe_and_a_broken_one_leaves_nothing() {
     fill(&cluster);
     let save = format!("$1 --endpoints={} snapshot save -", cluster.endpoints());
     shell(&format!("{save} | tee s.db | $2 snapshot restore - --data-dir=whole"), dir).unwrap();
-    assert!(run(etcdutl(), &["check", "whole"], dir).contains("revision 1000000034,"));
+    assert!(run(etcdutl(), &["check", "whole"], dir).contains("revision 1000000035,"));
     assert!(shell(&format!("{save} > /dev/full"), dir).unwrap_err().contains("could not write the snapshot"));
 
     let snapshot = fs::read(dir.join("s.db")).unwrap();
@@ -52,5 +52,5 @@ fn key_of_a_backup_passes_through_a_pipe() {
     assert!(shell(&restore, dir).unwrap_err().contains("keys on standard input"));
 
     shell(&format!("cat '{source}/key' | {restore}"), dir).unwrap();
-    assert!(run(etcdutl(), &["check", "data"], dir).contains("revision 1000000005"));
+    assert!(run(etcdutl(), &["check", "data"], dir).contains("revision 1000000006"));
 }

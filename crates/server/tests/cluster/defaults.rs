@@ -54,12 +54,15 @@ fn plain_restore_raises_the_revision_and_derives_the_cluster_id_from_the_keys() 
     });
 
     let (id, revision) = restore(&mut cluster, &one, &[]);
-    assert_eq!(revision, 1_000_000_003);
+    assert_eq!(revision, 1_000_000_004);
     assert_canceled(&cluster, 0, 104);
+    // Scripts that free space compact at the current revision, and stop at an error.
+    cluster.ctl(0, &["compact", "--physical", &revision.to_string()]);
     assert_eq!(restore(&mut cluster, &one, &[]).0, id);
     assert!(![id, original_id].contains(&restore(&mut cluster, &other, &[]).0) && id != original_id);
 
     assert_eq!(restore(&mut cluster, &one, &["--bump-revision=7", "--mark-compacted"]), (original_id, 10));
+    assert_canceled(&cluster, 0, 9);
     assert_eq!(restore(&mut cluster, &one, &["--mark-compacted=false"]), (original_id, 3));
 }
 

@@ -167,7 +167,7 @@ pub fn edit(
     if !alarms_of(&backend, CORRUPT_SUFFIX).map_err(failed)?.is_empty() {
         observer(Event::KeptCorrupt);
     }
-    let (revision, hash) = identify(&backend, options.revision_bump).map_err(failed)?;
+    let (revision, hash) = identify(&backend, options).map_err(failed)?;
     if options.revision_bump > 0 {
         bump_revision(options, revision, &mut backend, observer)?;
     }
@@ -212,7 +212,8 @@ fn alarms_of(backend: &Backend, suffix: [u8; 2]) -> Result<Vec<Vec<u8>>, backend
 /// Returns the revision of the last record, and a hash of the restored state. Snapshots of different members at one index
 /// have the same hash, so it leaves out what they may differ in: the progress of a compaction, the remaining time of
 /// leases, and the salts of passwords.
-fn identify(backend: &Backend, bump: u64) -> Result<(i64, u64), backend::Error> {
+fn identify(backend: &Backend, options: &Options) -> Result<(i64, u64), backend::Error> {
+    let bump = options.revision_bump;
     let (key, value) =
         backend.read().range_rev(Bucket::Key, &[], None).next().transpose()?.unwrap_or_default();
     let revision = RecordKey::from_bytes(&key).map_or(0, |key| key.revision.main);
@@ -229,11 +230,15 @@ fn identify(backend: &Backend, bump: u64) -> Result<(i64, u64), backend::Error> 
     }
     // A member with the alarm skips puts that one without it applies, so the two must refuse each other.
     alarms_of(backend, NOSPACE_SUFFIX)?.iter().for_each(|key| hash.update(key));
+    // Members with one revision and different compactions would answer the next compaction differently.
+    if bump > 0 && !options.compacts_new_revision {
+        hash.update(b"uncompacted");
+    }
     let hash = hash.finalize();
     Ok((revision, u64::from_be_bytes(std::array::from_fn(|at| hash[at]))))
 }
 
-/// Raises the latest revision and schedules its compaction, which the member executes when it starts.
+/// Raises the latest revision and schedules the compaction of the history, which the member executes when it starts.
 fn bump_revision(
     options: &Options,
     latest: i64,
@@ -245,9 +250,11 @@ fn bump_revision(
     // The member needs revisions for further writes.
     let bumped =
         bumped.filter(|bumped| *bumped <= i64::MAX / 2).ok_or(Error::BumpTooHigh { bump, latest })?;
-    observer(Event::BumpingRevision { latest, bumped });
-    let key = Bytes::copy_from_slice(&Revision::new(bumped, 0).to_bytes());
-    backend.put(Bucket::Key, key.clone(), Bytes::new());
-    backend.put(Bucket::Meta, Bytes::from_static(schema::meta::SCHEDULED_COMPACT), key);
+    let compacted = if options.compacts_new_revision { bumped } else { bumped - 1 };
+    observer(Event::BumpingRevision { latest, bumped, compacted });
+
+    let encode = |main| Bytes::copy_from_slice(&Revision::new(main, 0).to_bytes());
+    backend.put(Bucket::Key, encode(bumped), Bytes::new());
+    backend.put(Bucket::Meta, Bytes::from_static(schema::meta::SCHEDULED_COMPACT), encode(compacted));
     Ok(())
 }

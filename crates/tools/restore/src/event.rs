@@ -57,12 +57,14 @@ pub enum Event<'a> {
     KeptNospace,
     /// The snapshot has the alarm CORRUPT, and so has the new cluster.
     KeptCorrupt,
-    /// The latest revision is being raised, and the new one marked as compacted.
+    /// The latest revision is being raised, and the history marked as compacted.
     BumpingRevision {
         /// Latest revision of the snapshot.
         latest: i64,
         /// Latest revision of the new cluster.
         bumped: i64,
+        /// The revision of the compaction.
+        compacted: i64,
     },
     /// A member of the new cluster was added.
     MemberAdded {

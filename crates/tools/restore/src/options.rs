@@ -9,7 +9,8 @@ use store::Member;
 use crate::Error;
 
 /// The usual [`Options::revision_bump`]. It exceeds the revisions of a week with a thousand writes per second.
-pub const REVISION_BUMP: u64 = 1_000_000_000;
+/// One billion revisions are compacted, and one more is [left](Options::compacts_new_revision).
+pub const REVISION_BUMP: u64 = 1_000_000_001;
 
 /// What to restore, and where.
 #[derive(Clone, Debug)]
@@ -27,8 +28,11 @@ pub struct Options {
     pub members: BTreeMap<String, Vec<Url>>,
     /// Token of the new cluster. The ids of the members and of the cluster depend on it.
     pub token: String,
-    /// Amount to add to the latest revision. Unless it is 0, all revisions up to the new one are marked as compacted.
+    /// Amount to add to the latest revision. Unless it is 0, all revisions below the new one are marked as compacted.
     pub revision_bump: u64,
+    /// Whether the new revision is marked as compacted too, as with Go's tool. A compaction at the current revision then
+    /// fails until the next write, which a full cluster refuses.
+    pub compacts_new_revision: bool,
     /// Whether the id of the cluster depends only on its members, as with Go's tool, and not on the restored contents.
     pub has_go_cluster_id: bool,
     /// Accepts a file without a hash, such as the database of a data directory, or with a wrong one.

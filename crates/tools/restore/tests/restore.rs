@@ -35,6 +35,7 @@ fn prepare(dir: &Path, alarms: &[&'static [u8]]) -> Options {
         members: [("m1".to_owned(), vec![Url::parse("http://127.0.0.1:2380").unwrap()])].into(),
         token: "token".to_owned(),
         revision_bump: 1000,
+        compacts_new_revision: true,
         skip_hash_check: false,
         map_min_bytes: 1 << 20,
     }

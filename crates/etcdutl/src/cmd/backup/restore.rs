@@ -12,14 +12,14 @@ use restore::Input;
 use super::{Backup, moment, wants_json, work};
 use crate::{Command, file};
 
-/// The default bump is a multiple of this, so that it hardly depends on when a member is restored.
-const BUMP_UNIT: u64 = restore::REVISION_BUMP;
+/// The default bump is one more than a multiple of this, so that it hardly depends on when a member is restored.
+const BUMP_UNIT: u64 = restore::REVISION_BUMP - 1;
 
 pub static COMMAND: Command = Command {
     usage: "restore [url] --data-dir {output dir} [options]",
     about: "Creates the data directory of a member for point-in-time recovery",
     details: "Creates the data directory of a member for point-in-time recovery.\n\n\
-              By default, the revision is raised above all revisions in the backup and marked as compacted.\n\
+              By default, the revision is raised above all revisions in the backup, and the history is compacted.\n\
               --bump-revision=0 keeps the revision and its history.",
     flags: FLAGS,
     shared: moment::FLAGS,
@@ -47,6 +47,9 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
         options.revision_bump = default_bump(&backup.catalog.spans, span);
     }
     let bump = options.revision_bump;
+    // The printed bump must give the other members the same compaction as the default has given the first one.
+    let has_default_form = bump > BUMP_UNIT && bump % BUMP_UNIT == 1;
+    options.compacts_new_revision = !has_default_form;
     if !flags.changed("bump-revision")
         && options.members.len() > 1
         && bump != default_bump(std::slice::from_ref(span), span)
@@ -89,5 +92,5 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
 /// for revisions that were never shipped.
 fn default_bump(spans: &[Span], span: &Span) -> u64 {
     let highest = spans.iter().map(|span| span.last.revision).max().unwrap_or(0);
-    highest.abs_diff(span.first.revision).saturating_add(BUMP_UNIT * 3 / 2) / BUMP_UNIT * BUMP_UNIT
+    highest.abs_diff(span.first.revision).saturating_add(BUMP_UNIT * 3 / 2) / BUMP_UNIT * BUMP_UNIT + 1
 }

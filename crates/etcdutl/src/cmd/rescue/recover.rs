@@ -150,6 +150,7 @@ fn options(survivor: Survivor, dir: &Path, revision_bump: u64) -> restore::Optio
         members: Default::default(),
         token: String::new(),
         revision_bump,
+        compacts_new_revision: false,
         skip_hash_check: false,
         map_min_bytes: 0,
         has_go_cluster_id: true,

@@ -372,7 +372,7 @@ fn print(report: &Report, is_json: bool) {
     match verdict {
         Verdict::Exact => println!(
             "The result is exact: {state}.\n\
-             A disk that ignores flushes can lose later ones without a trace. If yours does, add --bump-revision={REVISION_BUMP}."
+             A disk that ignores flushes can lose later ones without a trace. If yours does, add --bump-revision=1000000000."
         ),
         Verdict::Complete => println!(
             "The result is complete: {state}. {unchecked_values} values are not in the log, and have no checksum, as at any start. The revision is raised."

@@ -28,7 +28,7 @@ pub static COMMAND: Command = Command {
     about: "Creates the data directory of a member from a snapshot",
     details: "Creates the data directory of a member from a snapshot.\n\n\
               With the filename -, the snapshot is read from standard input.\n\n\
-              By default, the revision is raised and marked as compacted, so that clients read everything again, and\n\
+              By default, the revision is raised and the history compacted, so that clients read everything again, and\n\
               the cluster gets an ID that depends on the snapshot. With --bump-revision, the result is that of Go's\n\
               etcdutl. --bump-revision=0 keeps the revision and its history.",
     flags: FLAGS,
@@ -97,7 +97,7 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     execute(&options, &flags, input)?;
     if !options.has_go_cluster_id {
         eprintln!(
-            "The revision was raised by {} and marked as compacted, so that clients read everything again.\n\
+            "The revision was raised by {} and the history compacted, so that clients read everything again.\n\
              --bump-revision=0 keeps the history. It is needed if another host restores with Go's etcdutl or an earlier Balsa.",
             options.revision_bump
         );
@@ -204,6 +204,7 @@ pub fn options(snapshot: PathBuf, flags: &Flags, settings: &MemberSettings) -> R
         members: urls_by_name.into_iter().map(|(name, urls)| (name.to_owned(), urls)).collect(),
         token: flags.text("initial-cluster-token").to_owned(),
         revision_bump: flags.uint("bump-revision"),
+        compacts_new_revision: flags.uint("bump-revision") > 0,
         identity: None,
         has_go_cluster_id: true,
         has_stored_members: settings.has_initial_members,
@@ -275,14 +276,14 @@ fn report(event: Event<'_>, options: &Options, bar: &mut Option<Progress>) {
             "the snapshot has the alarm CORRUPT, so the new cluster refuses writes; if its data is right, run 'etcdctl alarm disarm' there",
             &[],
         ),
-        Event::BumpingRevision { latest, bumped } => {
+        Event::BumpingRevision { latest, bumped, compacted } => {
             let fields = [
                 ("latest-revision", latest.into()),
                 ("bump-amount", options.revision_bump.into()),
                 ("new-latest-revision", bumped.into()),
             ];
             log::info(CALLER, "bumping latest revision", &fields);
-            log::info(CALLER, "marking revision compacted", &[("revision", bumped.into())]);
+            log::info(CALLER, "marking revision compacted", &[("revision", compacted.into())]);
         }
         Event::MemberAdded { cluster_id, member } => {
             let fields = [
