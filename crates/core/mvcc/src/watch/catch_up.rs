@@ -24,6 +24,8 @@ const COPIES_MAX: usize = 100_000;
 const COPIES_BYTES_MAX: usize = 16 << 20;
 /// Maximum number of revisions per response.
 const REVISIONS_MAX: i64 = 1000;
+/// A revision whose deletes take more memory is huge. Watchers at other revisions would replace its window again and again.
+const WINDOW_DELETES_BYTES_MAX: usize = 4 << 20;
 
 /// Progress after a catch-up step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -144,6 +146,7 @@ impl WatchHub {
         let still_lags = |id| self.streams.get(id).is_some_and(|stream| !stream.lagging.is_empty());
         if !self.has_lagging() && !streams.iter().any(still_lags) {
             self.window = None;
+            self.part = None;
         } else if step.window.is_some() {
             self.window = step.window;
         }
@@ -243,20 +246,13 @@ impl WatchHub {
             step.window = self.shared_window(next, prev_kv, step)?;
         }
 
+        let is_huge = self.read_part(serial, next, step)?;
+
         let bytes_max = self.response_bytes_max();
-        let reading = Reading::new(&step.view, prev_kv, self.events_bytes_max());
         let Some(watcher) = self.watchers.get_mut(&serial) else { return Ok(true) };
-        let mut own_window = None;
-        let window = match (self.huge_revisions.get(&next), &mut step.window) {
-            (Some(huge), _) => {
-                let window = own_window.insert(reading.part_of(huge, watcher)?);
-                step.copied += window.len();
-                step.copied_bytes += window.bytes;
-                window
-            }
-            (None, Some(window)) if window.serves(next, prev_kv) => window,
-            (None, _) => return Ok(false),
-        };
+        let window =
+            if is_huge { self.part.as_mut().map(|(_, window)| window) } else { step.window.as_mut() };
+        let Some(window) = window.filter(|window| window.serves(next, prev_kv)) else { return Ok(false) };
         window.check_intact_for(watcher, next)?;
         if window.bytes > step.unreserved_bytes.min(bytes_max) {
             let (bytes, previous_bytes) = window.bytes_for(watcher);
@@ -309,7 +305,7 @@ impl WatchHub {
                 return Ok(Some(kept));
             }
 
-            let reading = Reading::new(&step.view, prev_kv, self.events_bytes_max());
+            let reading = Reading::new(&step.view, prev_kv, WINDOW_DELETES_BYTES_MAX);
             match reading.revisions(next..end, step.budget)? {
                 Read::Window(window) => return Ok(Some(window)),
                 Read::HugeRevision(revision) => {
@@ -317,6 +313,34 @@ impl WatchHub {
                 }
             }
         }
+    }
+
+    /// If `revision` is huge, puts the events of a watcher in it into [`WatchHub::part`], and returns true.
+    fn read_part(&mut self, serial: Serial, revision: i64, step: &mut Step) -> Result<bool, Error> {
+        let Some((huge, watcher)) = self.huge_revisions.get(&revision).zip(self.watchers.get(&serial)) else {
+            return Ok(false);
+        };
+        let part = huge.part_for(watcher, &step.view)?;
+        let prev_kv = watcher.options.prev_kv;
+        if self.part.as_ref().is_some_and(|(kept, window)| *kept == part && window.serves(revision, prev_kv))
+        {
+            return Ok(true);
+        }
+
+        // Many watchers may be too wide, so they are recognized without reading their events.
+        let bytes_max = self.events_bytes_max();
+        if part.deletes_bytes_min > bytes_max {
+            return Err(Error::TooLong);
+        }
+
+        // A read counts even if it fails.
+        step.copied +=
+            part.records.iter().map(|range| (range.end.sub - range.start.sub) as usize).sum::<usize>();
+        self.part = None;
+        let window = Reading::new(&step.view, prev_kv, bytes_max).part(revision, &part)?;
+        step.copied_bytes += window.bytes;
+        self.part = Some((part, window));
+        Ok(true)
     }
 
     fn cancel_compacted(&mut self, serial: Serial, compact_revision: i64) {

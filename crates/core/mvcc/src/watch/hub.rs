@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
 use super::catch_up::Order;
-use super::huge_revision::HugeRevision;
+use super::huge_revision::{HugeRevision, Part};
 use super::key_search::KeySearch;
 use super::range_map::RangeMap;
 use super::round_robin_set::RoundRobinSet;
@@ -61,6 +61,8 @@ pub struct WatchHub {
     pub(super) oldest_first_cursor: Option<StreamId>,
     /// The events that the last catch-up step has read, while there are lagging watchers.
     pub(super) window: Option<Window>,
+    /// The part of a huge revision that was read last, for further watchers of the same keys.
+    pub(super) part: Option<(Part, Window)>,
     /// The revisions that catch-up has found too large for a window, until a compaction removes them.
     pub(super) huge_revisions: BTreeMap<i64, HugeRevision>,
     last_serial: Serial,
@@ -138,6 +140,7 @@ impl WatchHub {
             catch_up_order: Order::RoundRobin,
             oldest_first_cursor: None,
             window: None,
+            part: None,
             huge_revisions: BTreeMap::new(),
             last_serial: 0,
             ready: Vec::new(),
@@ -330,6 +333,7 @@ impl WatchHub {
     fn drop_unused_window(&mut self) {
         if !self.has_lagging() {
             self.window = None;
+            self.part = None;
         }
     }
 

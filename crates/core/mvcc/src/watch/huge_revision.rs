@@ -1,4 +1,4 @@
-//! Finds the records of one watcher in a revision whose deletes do not fit into memory together.
+//! Finds the records of one watcher in a revision that has too many deletes for a shared window.
 //!
 //! A delete of a range, and the end of a lease, write their keys in ascending order. So a huge revision consists of few
 //! sorted runs, at most one for each operation of its transaction. One scan finds the runs. Each watcher then finds its
@@ -12,6 +12,9 @@ use crate::event::watched_bytes;
 use crate::read_view::View;
 use crate::sequence::Sequence;
 use crate::{Error, EventKind, Revision};
+
+/// A run has a mark at each sub revision that is a multiple of this.
+const MARK_DISTANCE: i64 = 256;
 
 /// The sorted runs of a revision.
 #[derive(Debug)]
@@ -28,13 +31,17 @@ struct SortedRun {
     subs: Range<i64>,
     first_key: Vec<u8>,
     last_key: Vec<u8>,
-    key_len_min: usize,
+    /// The memory of all events on their way to a watcher.
+    bytes: usize,
+    /// Some sub revisions, each with the memory of the events before it.
+    marks: Vec<(i64, usize)>,
 }
 
-/// The records of a run that a watcher needs.
+/// The records that a watcher needs, in the order of their revision.
+#[derive(Debug, Default, PartialEq)]
 pub(super) struct Part {
-    pub records: Range<Revision>,
-    /// The memory that the events take at least, if they are deletes.
+    pub records: Vec<Range<Revision>>,
+    /// The memory that the deletes among them take at least.
     pub deletes_bytes_min: usize,
 }
 
@@ -58,29 +65,24 @@ impl HugeRevision {
         Ok(HugeRevision { revision, runs })
     }
 
-    pub fn revision(&self) -> i64 {
-        self.revision
-    }
-
-    /// Returns exactly the records that match `watcher`, in the order of the revision.
-    pub fn parts_for(&self, watcher: &Watcher, view: &View) -> Result<Vec<Part>, Error> {
+    /// Returns exactly the records that match `watcher`.
+    pub fn part_for(&self, watcher: &Watcher, view: &View) -> Result<Part, Error> {
         let (start_key, _) = watcher.range.as_request();
         let is_before = |key: &[u8]| key < start_key;
         let is_before_end = |key: &[u8]| is_before(key) || watcher.range.contains(key);
 
-        let mut parts = Vec::new();
+        let mut part = Part::default();
         for run in self.runs.iter().filter(|run| watcher.wants_kind(run.kind)) {
             let start = self.partition_point(run, is_before, view)?;
             let end = self.partition_point(run, is_before_end, view)?;
-            if start == end {
-                continue;
+            if start < end {
+                part.records.push(self.records(start..end));
             }
-
-            let deletes = if run.kind == EventKind::Delete { (end - start) as usize } else { 0 };
-            let deletes_bytes_min = watched_bytes(deletes, deletes * run.key_len_min);
-            parts.push(Part { records: self.records(start..end), deletes_bytes_min });
+            if run.kind == EventKind::Delete {
+                part.deletes_bytes_min += run.bytes_min(start..end);
+            }
         }
-        Ok(parts)
+        Ok(part)
     }
 
     /// Returns the sub revision in `run` from which `is_below` is false for all keys.
@@ -120,18 +122,29 @@ impl HugeRevision {
 
 impl SortedRun {
     fn new(kind: EventKind, sub: i64, key: &[u8]) -> SortedRun {
-        SortedRun {
-            kind,
-            subs: sub..sub + 1,
-            first_key: key.into(),
-            last_key: key.into(),
-            key_len_min: key.len(),
-        }
+        let first_key = key.into();
+        let mut run =
+            SortedRun { kind, subs: sub..sub, first_key, last_key: Vec::new(), bytes: 0, marks: Vec::new() };
+        run.push(sub, key);
+        run
     }
 
     fn push(&mut self, sub: i64, key: &[u8]) {
+        if sub % MARK_DISTANCE == 0 {
+            self.marks.push((sub, self.bytes));
+        }
         self.subs.end = sub + 1;
+        self.bytes += watched_bytes(1, key.len());
         key.clone_into(&mut self.last_key);
-        self.key_len_min = self.key_len_min.min(key.len());
+    }
+
+    /// Returns the memory of the events between the first and the last mark within `subs`.
+    fn bytes_min(&self, subs: Range<i64>) -> usize {
+        let start = self.marks.partition_point(|(sub, _)| *sub < subs.start);
+        let end = self.marks.partition_point(|(sub, _)| *sub <= subs.end);
+        match self.marks[start..end] {
+            [(_, first), .., (_, last)] => last - first,
+            _ => 0,
+        }
     }
 }

@@ -4,7 +4,7 @@ use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use super::EventList;
-use super::huge_revision::HugeRevision;
+use super::huge_revision::Part;
 use super::key_search::KeySearch;
 use super::records::{self, Record};
 use super::watcher::Watcher;
@@ -37,7 +37,7 @@ pub(super) struct Window {
 /// The result of [`Reading::revisions`].
 pub(super) enum Read {
     Window(Window),
-    /// The deletes of this revision do not fit into a window.
+    /// The deletes of this revision exceed the limit.
     HugeRevision(i64),
 }
 
@@ -91,23 +91,17 @@ impl Reading<'_> {
         }
     }
 
-    /// Reads the events of one watcher in a huge revision.
+    /// Reads a part of the huge `revision`.
     ///
     /// # Errors
-    /// [`Error::TooLong`] if even these do not fit into a window.
-    pub fn part_of(mut self, huge: &HugeRevision, watcher: &Watcher) -> Result<Window, Error> {
-        let parts = huge.parts_for(watcher, self.view)?;
-        // Many watchers may be too wide, so they are recognized without reading their events.
-        if parts.iter().map(|part| part.deletes_bytes_min).sum::<usize>() > self.deletes_bytes_max {
-            return Err(Error::TooLong);
-        }
-
-        for part in parts {
-            records::visit::<()>(self.view, part.records, |record| {
+    /// [`Error::TooLong`] if even that exceeds the limit.
+    pub fn part(mut self, revision: i64, part: &Part) -> Result<Window, Error> {
+        for range in &part.records {
+            records::visit::<()>(self.view, range.clone(), |record| {
                 self.add(record).map(ControlFlow::Continue)
             })?;
         }
-        Ok(self.finish(huge.revision(), huge.revision()))
+        Ok(self.finish(revision, revision))
     }
 
     fn add(&mut self, record: Record) -> Result<(), Error> {
@@ -147,11 +141,6 @@ impl Reading<'_> {
 }
 
 impl Window {
-    /// Returns the number of events.
-    pub fn len(&self) -> usize {
-        self.events.len()
-    }
-
     pub fn serves(&self, revision: i64, prev_kv: bool) -> bool {
         (self.first..=self.last).contains(&revision) && (self.previous_lens.is_some() || !prev_kv)
     }

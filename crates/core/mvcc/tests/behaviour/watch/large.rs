@@ -200,3 +200,47 @@ fn huge_delete_reaches_many_watchers_in_few_steps() {
         }
     }
 }
+
+/// The one short key must not hide from the hub that the long ones exceed the 16 MiB of one revision.
+#[test]
+#[cfg_attr(miri, ignore = "takes minutes")]
+fn too_wide_watchers_are_canceled_without_reading_their_events() {
+    let mut w = WatchedStore::new();
+    let mut txn = w.store.kv.begin(&mut w.store.backend);
+    txn.put("k".into(), "v".into(), 0).unwrap();
+    for n in 0..20_000 {
+        txn.put(format!("k{n:0500}").into(), "v".into(), 0).unwrap();
+    }
+    txn.finish().unwrap();
+    w.store.delete_range("k", "l");
+    w.hub = WatchHub::new(3).with_outboxes_bytes(8 << 20);
+    (0..100).for_each(|_| _ = w.add(from(3)));
+
+    w.hub.catch_up_step(&w.store.reader(), 1000).unwrap();
+    let too_long = Kind::Revoked(mvcc::watch::TOO_LONG.into());
+    assert_eq!(w.poll().iter().filter(|output| output.kind == too_long).count(), 100);
+}
+
+#[test]
+#[cfg_attr(miri, ignore = "takes minutes")]
+fn watchers_of_two_large_deletes_are_served_in_one_step_and_share_equal_lists() {
+    let mut w = WatchedStore::new();
+    w.put_many(40_000);
+    w.store.delete_range("k00000", "k20000");
+    w.store.delete_range("k20000", "l");
+    w.hub = WatchHub::new(4);
+    let watchers = [("k00000", "k00100", 3), ("k20000", "k20100", 4), ("k20000", "k20100", 4)];
+    for (key, end, start) in watchers {
+        w.add(WatchSpec { key: key.into(), end: end.into(), ..from(start) }).unwrap();
+    }
+
+    w.hub.catch_up_step(&w.store.reader(), 1000).unwrap();
+    let outputs = w.poll();
+    assert_eq!(event_counts(&outputs), [100; 3]);
+    let [.., Kind::Events { events: one, .. }, Kind::Events { events: other, .. }] =
+        &Vec::from_iter(outputs.into_iter().map(|output| output.kind))[..]
+    else {
+        panic!("the last responses have no events");
+    };
+    assert!(Arc::ptr_eq(one, other));
+}
