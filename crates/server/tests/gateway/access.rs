@@ -72,6 +72,7 @@ async fn rebound_page_reads_nothing_while_proxies_and_programs_are_served() {
             (client, "/debug/vars", "page.test:", BROWSER, true),
             (client, "/metrics", "page.test:", BROWSER, true),
             (client, "/metrics", "alias.test:", PROGRAM, false),
+            (client, "/health", "alias.test:", BROWSER, false),
             (client, "/metrics", "proxy.test", BROWSER, false),
             (client, "/metrics", "etcd.test:", BROWSER, false),
             (client, "/metrics", "localhost:", BROWSER, false),

@@ -26,7 +26,6 @@ pub fn refusal(member: &Member, headers: &HeaderMap, path: &str, client: &Client
         return Some(foreign_origin(headers));
     }
 
-    let is_call = config.enable_grpc_gateway && path.starts_with(gateway::PREFIX);
     // With TLS, the certificate of the server prevents DNS rebinding.
     if !client.is_encrypted {
         let host = Host::of(headers);
@@ -35,9 +34,9 @@ pub fn refusal(member: &Member, headers: &HeaderMap, path: &str, client: &Client
             return Some(misdirected(host.name));
         }
 
-        // A call has an origin, or needs a login. The other paths are read with GET.
-        let is_rebound = !is_call
-            && is_browser(headers)
+        // A call has an origin, and the other pages tell a stranger nothing.
+        let is_rebound = ["/metrics", "/debug/"].iter().any(|page| path.starts_with(page))
+            && is_page(headers)
             && !admits_all_pages(config)
             && host.names_loopback_listener(&client.local)
             && !host.is_known(member);
@@ -47,6 +46,7 @@ pub fn refusal(member: &Member, headers: &HeaderMap, path: &str, client: &Client
     let has_common_name = client.certificate.as_ref().is_some_and(|cert| !cert.common_name.is_empty());
     let expects_login =
         has_common_name && config.client_tls.client_cert_auth && member.store().is_auth_enabled();
+    let is_call = config.enable_grpc_gateway && path.starts_with(gateway::PREFIX);
     (expects_login && is_call && !gateway::has_credentials(headers, path)).then(|| {
         let text = "CommonName of client sending a request against gateway will be ignored and not used as expected\n";
         text_response(StatusCode::BAD_REQUEST, text)
@@ -68,13 +68,16 @@ pub fn peer_refusal(
     }
 
     let host = Host::of(headers);
-    // A page can replace the `User-Agent`, but cannot remove `Accept-Language`.
-    let is_page = is_browser(headers) || headers.contains_key(header::ACCEPT_LANGUAGE);
     // A new member asks for these under the names in its own settings. All other requests go to a stored peer URL.
-    let is_public = matches!(path, "/members" | "/version");
-    let may_be_page = is_page || !is_public && host.names_loopback_listener(&client.local);
+    let is_public = matches!(path, "/members" | "/version" | "/raft/probing" | "/downgrade/enabled");
+    let may_be_page = is_page(headers) || !is_public && host.names_loopback_listener(&client.local);
     let is_rebound = !client.is_encrypted && may_be_page && !host.is_known(member);
     is_rebound.then(|| unknown_name(host.name))
+}
+
+/// A page can replace the `User-Agent` of its browser, but cannot remove `Accept-Language`.
+fn is_page(headers: &HeaderMap) -> bool {
+    is_browser(headers) || headers.contains_key(header::ACCEPT_LANGUAGE)
 }
 
 fn is_browser(headers: &HeaderMap) -> bool {
