@@ -1,5 +1,6 @@
 //! Opens connections to one endpoint, and finds out why a server does not accept them.
 
+use std::collections::BTreeSet;
 use std::future::{Ready, ready};
 use std::io;
 use std::net::SocketAddr;
@@ -8,6 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime};
 
+use futures_util::FutureExt as _;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use http::Uri;
@@ -140,20 +142,31 @@ impl Dialer {
         }
         let addresses =
             self.within_timeout(nonblocking::net::dial_order(&self.endpoint.address, None)).await?;
-        let attempts = addresses.into_iter().map(Target::Tcp).map(attempt).collect();
+        let mut unfinished = BTreeSet::from_iter(0..addresses.len());
+        let attempts = addresses.into_iter().map(Target::Tcp).map(attempt).enumerate();
+        let attempts = attempts.map(|(nth, attempt)| attempt.map(move |result| (nth, result))).collect();
         let mut results = pin!(nonblocking::net::race(attempts));
 
         let mut failure: Option<DialError> = None;
+        let mut first_fault = usize::MAX;
         loop {
-            let result = match failure {
-                Some(DialError::Fault(_)) => timeout(TIME_AFTER_FAULT, results.next()).await.unwrap_or(None),
+            // A fault of a later address says nothing against an earlier one that is only slow.
+            let finished = match unfinished.first() {
+                Some(nth) if *nth > first_fault => {
+                    timeout(TIME_AFTER_FAULT, results.next()).await.unwrap_or(None)
+                }
                 _ => results.next().await,
             };
-            let error = match result {
-                Some(Ok(connection)) => return Ok(connection),
-                Some(Err(error)) => error,
+            let (nth, error) = match finished {
+                Some((_, Ok(connection))) => return Ok(connection),
+                Some((nth, Err(error))) => (nth, error),
                 None => break,
             };
+
+            unfinished.remove(&nth);
+            if matches!(error, DialError::Fault(_)) {
+                first_fault = first_fault.min(nth);
+            }
             if failure.as_ref().is_none_or(|known| known.relevance() < error.relevance()) {
                 failure = Some(error);
             }
