@@ -44,8 +44,8 @@ impl WriteGate {
 
         if wait.is_some() != self.is_closed {
             self.is_closed = wait.is_some();
-            // The ticks end the wait if this thread hangs in the disk. The first of them may be due at once.
-            let ticks = wait.map_or(0, |left| left.div_duration_f64(self.tick).ceil() as u64 + 1);
+            // The ticks end the wait if this thread hangs in the disk. They are rounded down to stay within its limit.
+            let ticks = wait.map_or(0, |left| (left.div_duration_f64(self.tick) as u64).max(1));
             let _ = raft.push(jobs::Raft::Input(Input::WaitForBackup { ticks }));
             if self.is_closed {
                 stats.backup_waits.fetch_add(1, Relaxed);
