@@ -52,6 +52,7 @@ impl File {
                 file.errors.push((document.line, text.into()));
             }
         }
+        file.refuse_swallowed_password(&text);
         if file.settings.is_empty() && file.warnings.is_empty() && file.errors.is_empty() {
             file.warn_line("the configuration file has no keys", 1, "all settings have their defaults");
         }
@@ -156,6 +157,24 @@ impl File {
                     self.read_entry(section, entry, key);
                 }
             }
+        }
+    }
+
+    /// Refuses a root password that YAML has taken for a tag, an anchor or a comment. The cluster would stay open.
+    fn refuse_swallowed_password(&mut self, text: &str) {
+        let is_password = |setting: &Setting| {
+            setting.flag.name == "root-password" && setting.value != Node::Text(String::new())
+        };
+        let has_swallowed_value = |line: &str| {
+            let value = line.strip_prefix("root-password:").unwrap_or_default().trim();
+            value.starts_with(['!', '&', '#']) && !value.starts_with("# ")
+        };
+        if let Some(at) = text.lines().position(has_swallowed_value)
+            && !self.settings.iter().any(is_password)
+        {
+            let error =
+                "root-password begins with !, & or #, so YAML reads no value; put the password in quotes";
+            self.errors.push((at + 1, error.into()));
         }
     }
 

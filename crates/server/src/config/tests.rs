@@ -714,3 +714,17 @@ fn emulated_version_that_a_file_overrides_gets_a_warning() {
 fn debug_output_has_no_password() {
     assert!(!format!("{:?}", load_valid(&["--root-password=s3cret"])).contains("s3cret"));
 }
+
+#[test]
+fn root_password_that_yaml_swallows_is_refused() {
+    for value in ["!s3cret", "&s3cret", "#s3cret"] {
+        let error = reason(&from_file(&format!("name: a\nroot-password: {value}\n")).unwrap_err());
+        assert!(error.contains("put the password in quotes") && !error.contains("s3cret"), "{error}");
+    }
+    for (value, has_password) in
+        [("'!s3cret'", true), ("&anchor s3cret", true), ("# none yet", false), ("", false)]
+    {
+        let config = from_file(&format!("name: a\nroot-password: {value}\n")).unwrap();
+        assert_eq!(config.has_root_password(), has_password, "{value}");
+    }
+}
