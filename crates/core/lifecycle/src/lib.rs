@@ -7,7 +7,7 @@
 //!
 //! | what has happened | if | the member |
 //! |---|---|---|
-//! | its volume is not mounted | it has a members file | waits |
+//! | its volume is not mounted | | waits |
 //! | a recovery is approved, or was interrupted | it has a members file | recovers the cluster |
 //! | its database is damaged | it has `--auto-repair` | repairs the database, and then starts |
 //! | a repair has failed | a copy may still come | tries again |
@@ -134,7 +134,7 @@ impl Table {
     pub fn decide(&mut self, now_ms: u64, event: Event) -> Step {
         self.observe(event);
         match event {
-            Event::Unmounted => self.wait_or_exit(Some(Finding::Unmounted)),
+            Event::Unmounted => self.forget_repairs_before(Step::Wait(Finding::Unmounted)),
             Event::RecoveryDue => self.forget_repairs_before(Step::Recover),
             Event::Inspected { .. } if self.repairs.is_planned() => Step::Repair(now_ms),
             Event::Inspected { needs_copy: true } if self.may_repair() => {
@@ -193,7 +193,7 @@ impl Table {
         else {
             return Step::Exit;
         };
-        let may_restart = finding != Finding::Unmounted && std::mem::take(&mut self.may_restart);
+        let may_restart = std::mem::take(&mut self.may_restart);
         self.forget_repairs_before(match finding {
             // The next run need not meet the same damage, and serves the rest of the data meanwhile.
             Finding::DamagedDatabase | Finding::DamagedLog if may_restart => Step::Inspect,

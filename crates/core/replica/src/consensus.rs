@@ -33,8 +33,8 @@ pub enum Work {
     Contradicted(Finding),
     /// Store this as [`crate::LogStatus::loss`]. Must be durable before messages are sent.
     Loss(Option<Loss>),
-    /// Store this as [`crate::LogStatus::has_conflict`].
-    Conflict(bool),
+    /// Store this as [`crate::LogStatus::has_only_copy`].
+    OnlyCopy(bool),
     /// Send messages.
     Send(Vec<Message>),
     /// Pass this to the [`crate::LogWriter`], which persists it, then report [`Input::Persisted`].
@@ -117,7 +117,7 @@ impl Consensus {
         Consensus {
             loss: node.raft().loss(),
             regained: None,
-            conflict: log_status.has_conflict.then(|| node.raft().committed()),
+            conflict: log_status.has_only_copy.then(|| node.raft().committed()),
             node,
             synced,
             sickness: None,
@@ -240,7 +240,7 @@ impl Consensus {
             Some(index) if !is_contradicted && is_continued(index) => None,
             None | Some(_) => return None,
         };
-        Some(Work::Conflict(self.conflict.is_some()))
+        Some(Work::OnlyCopy(self.conflict.is_some()))
     }
 
     /// Returns the next work item of the current output.

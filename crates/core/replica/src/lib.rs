@@ -61,7 +61,7 @@ pub use consensus::{Consensus, Work};
 pub use data::advice::{replace_command, shell_word, without_advice};
 pub use data::classify::Classify;
 pub use data::database::{BUS_ERROR_MARKER, Database};
-pub use data::markers::CONFLICT as CONFLICT_MARKER;
+pub use data::markers::ONLY_COPY as ONLY_COPY_MARKER;
 pub use data::reading::{Findings, Problem, Reading};
 pub use data::received::{
     InstallOutput, Installation, ReceivedDatabase, SnapshotError, UNUSABLE_DATABASE, check_snapshot,
@@ -71,7 +71,7 @@ pub use data::start::{
     CheckedCopy, DataDir, DataDirError, FirstStart, Ids, Judged, Repair, RestartOptions, StartEnv,
     StartEvent, StartedMember,
 };
-pub use data::status::{Condition, DataStatus, LogStatus, Origin};
+pub use data::status::{Bootstrapped, Condition, DataStatus, LogStatus};
 pub use data::verdict::{Finding, OtherCluster, Purpose, Reaction};
 pub use event_queue::EventQueue;
 pub use expiry::LeasedKeys;
@@ -92,7 +92,7 @@ pub use upkeep::compaction::{AutoCompaction, RetainedRevisions};
 pub use upkeep::compaction_pace::CompactionPace;
 pub use upkeep::comparison::{Agreement, Comparison, PinRequest, Pinned, Rendezvous, Roster, Verdict};
 pub use upkeep::history::{HistoryKeeper, HistoryState};
-pub use upkeep::own_alarm::{OriginFile, OwnAlarm};
+pub use upkeep::own_alarm::{OwnAlarm, OwnAlarmFile};
 pub use upkeep::schedule::{Duty, Schedule};
 pub use upkeep::space::{SpaceAction, SpaceKeeper, SpaceLimits, SpaceState, Turn};
 pub use upkeep::volumes::{VolumeLimits, Volumes};

@@ -49,6 +49,6 @@ pub use outcome::{
     ConfChangeOutcome, Entry, LeaseChange, MemberChange, Outcome, Reads, Response, RevokedKeys, TokenChange,
 };
 pub use reader::{FinishedCompaction, StoreReader};
-pub use request::DecodedEntry;
+pub use request::{DecodedEntry, published_member};
 pub use store::{Inspection, Store};
 pub use version::Version;

@@ -41,6 +41,16 @@ impl std::fmt::Debug for DecodedEntry {
     }
 }
 
+/// Returns the member whose name and client URLs the data of an entry publishes, also in the format of etcd 3.5.
+#[must_use]
+pub fn published_member(data: &Bytes) -> Option<u64> {
+    let as_v2 = || Request::from_v2(&pb::Request::decode(data.clone()).ok()?).ok();
+    match as_v2().or_else(|| Request::decode(data))?.kind {
+        Kind::MemberAttrSet(request) => Some(request.member_id),
+        _ => None,
+    }
+}
+
 /// The request in an entry.
 pub(crate) struct Request {
     /// Request id, which identifies the waiting client.

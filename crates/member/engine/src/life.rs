@@ -81,7 +81,7 @@ impl Life {
             disk,
             database,
             dialer,
-            restored,
+            member,
             started,
         } = opened;
         let (stop, stopping) = watch::channel(false);
@@ -107,10 +107,10 @@ impl Life {
             removed: removed.clone(),
             failure: failure.clone(),
         };
-        if restored.initial_ticks > 0 {
-            lifecycle_log::fast_forwarded(&parts.config, restored.member_id, restored.initial_ticks);
+        if member.initial_ticks > 0 {
+            lifecycle_log::fast_forwarded(&parts.config, member.member_id, member.initial_ticks);
         }
-        let (engine, threads) = assemble(parts, restored)?;
+        let (engine, threads) = assemble(parts, member)?;
         let (hub, waiters, on_loop) = (engine.hub().clone(), engine.waiters().clone(), failure.clone());
         let refusals = engine.stats().refusals.clone();
         let (stop_clients, stopping) = watch::channel(false);

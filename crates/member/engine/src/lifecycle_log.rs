@@ -7,7 +7,7 @@ use logging::{self as log, REMOVED};
 use settings::{AutoCompaction, BCRYPT_COST, BCRYPT_COSTS, ClusterState, Config};
 use store::quota::QUOTA_DEFAULT_BYTES;
 
-use crate::opened::RestoredMember;
+use crate::opened::OpenedMember;
 pub use crate::opened::StartTimes;
 
 /// A higher `--max-request-bytes` causes a warning.
@@ -127,7 +127,7 @@ pub fn ready(start: &StartTimes) {
 }
 
 /// Logs the state that was restored from disk.
-pub fn booted(config: &Config, booted: &RestoredMember) {
+pub fn booted(config: &Config, booted: &OpenedMember) {
     let (member, cluster) = (hex(booted.member_id), hex(booted.cluster_id));
     let store = booted.store.reader();
     log::info!(

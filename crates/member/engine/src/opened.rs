@@ -24,7 +24,7 @@ pub struct Opened {
     pub disk: Arc<PinnedDisk>,
     pub database: replica::Database,
     pub dialer: Dialer,
-    pub restored: RestoredMember,
+    pub member: OpenedMember,
     pub started: StartTimes,
 }
 
@@ -41,8 +41,8 @@ impl From<std::io::Error> for LaunchError {
     }
 }
 
-/// State of a member that was restored from disk or newly created.
-pub struct RestoredMember {
+/// The state of a member whose files were opened or created.
+pub struct OpenedMember {
     /// Id of this member.
     pub member_id: u64,
     /// Id of the cluster.
@@ -68,9 +68,9 @@ pub struct RestoredMember {
     pub took: StartDurations,
 }
 
-impl RestoredMember {
-    pub fn new(started: replica::StartedMember, config: &Config, took: StartDurations) -> RestoredMember {
-        RestoredMember {
+impl OpenedMember {
+    pub fn new(started: replica::StartedMember, config: &Config, took: StartDurations) -> OpenedMember {
+        OpenedMember {
             member_id: started.ids.member,
             cluster_id: started.ids.cluster,
             is_removed: started.is_removed(),

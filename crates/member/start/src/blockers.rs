@@ -123,7 +123,7 @@ fn restore_advice(config: &Config, last_timeline: u64) -> String {
 
 /// An interrupted first start leaves a database without entries, which counts as none.
 pub(crate) fn files_without_log(config: &Config) -> Files {
-    let has_entries = match super::open_read_only(config) {
+    let has_entries = match crate::files::open_read_only(config) {
         Ok(backend) => !store::Inspection::of(&backend).is_ok_and(|database| database.index == 0),
         Err(_) => config
             .db_path()

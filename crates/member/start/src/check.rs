@@ -8,7 +8,9 @@ use logging as log;
 use settings::{ClusterState, Config};
 use upkeep::members_file;
 
-use crate::{Error, Opener, discovery, initial_members, new_cluster, own_member, registry};
+use crate::initial::{initial_members, new_cluster, own_member};
+use crate::open::Opener;
+use crate::{Error, discovery, registry};
 
 /// Checks the settings that only a first start uses if the member has no log.
 ///
@@ -22,7 +24,7 @@ pub async fn check(config: &Config) -> Result<(), Error> {
     if !config.rescue_file.is_empty() {
         members_file::read_approval(config).await.map_err(Error::other)?;
     }
-    if Opener::new(&(Arc::new(disk::OsDisk) as _), config, false).exist() {
+    if Opener::new(&(Arc::new(disk::OsDisk) as _), config, false).has_log() {
         if let Err(error) = root_user::check(config) {
             log::warning!(
                 "the root password cannot be used; a restored cluster would wait for it",

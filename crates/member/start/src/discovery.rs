@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use engine::peer::client::Dialer;
 use logging as log;
 use settings::Config;
 
-use crate::{Error, check_advertised, dns, initial_members, join, own_member, registry};
+use crate::initial::{check_advertised, initial_members, own_member};
+use crate::{Error, dns, registry};
 
 /// Whether the members are found with DNS or with a discovery service.
 pub fn is_enabled(config: &Config) -> bool {
@@ -55,9 +55,8 @@ pub async fn prepare(config: &Arc<Config>) -> Result<Arc<Config>, Error> {
 /// members.
 ///
 /// # Errors
-/// See [`registry::Error`]. Also fails if two members have the same URL, or if this member was started before and has
-/// lost its files.
-pub async fn complete(prepared: &Arc<Config>, dialer: &Dialer) -> Result<Arc<Config>, Error> {
+/// See [`registry::Error`]. Also fails if two members have the same URL.
+pub async fn complete(prepared: &Arc<Config>) -> Result<Arc<Config>, Error> {
     if !uses_registry(prepared) {
         return Ok(prepared.clone());
     }
@@ -65,15 +64,8 @@ pub async fn complete(prepared: &Arc<Config>, dialer: &Dialer) -> Result<Arc<Con
     let own = own_member(&members, prepared)?;
     check_advertised(prepared, own)?;
     log::info!("Bootstrapping cluster using v3 discovery.");
-    let joined = registry::join(&prepared.discovery, own.id, &prepared.initial_cluster).await?;
-    let complete = with_members(prepared, own, joined.cluster)?;
-    if joined.was_listed {
-        // Etcd does not check this, so a member that has lost its files may vote twice in a term.
-        let members = initial_members(&complete)?;
-        let others = join::other_urls(&members, &complete.name);
-        join::refuse_if_known(&members, &others, &complete, dialer).await?;
-    }
-    Ok(Arc::new(complete))
+    let cluster = registry::join(&prepared.discovery, own.id, &prepared.initial_cluster).await?;
+    Ok(Arc::new(with_members(prepared, own, cluster)?))
 }
 
 /// Returns the configuration with the members of the discovery service. `own` must be among them with the same id.

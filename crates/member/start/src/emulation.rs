@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use engine::opened::OpenedMember;
 use engine::peer::client::Dialer;
 use engine::peer::rpc_client;
 use engine::task::releases::advice;
@@ -15,8 +16,8 @@ use logging as log;
 use settings::Config;
 use store::{Member, Store};
 
+use crate::Error;
 use crate::old_peers::others;
-use crate::{Error, RestoredMember};
 
 /// A member that is down, or starts too, delays the start by this time.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -52,10 +53,10 @@ pub(crate) async fn check_join(members: &[Member], config: &Config, dialer: &Dia
 /// Gives a new member without a named release the choices of a peer, because it may get the whole log instead of a
 /// snapshot.
 pub(crate) async fn follow_peers(
-    mut new: RestoredMember,
+    mut new: OpenedMember,
     config: &Config,
     dialer: &Dialer,
-) -> Result<RestoredMember, Error> {
+) -> Result<OpenedMember, Error> {
     if config.emulated_release().is_some() {
         return Ok(new);
     }

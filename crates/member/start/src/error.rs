@@ -30,6 +30,9 @@ pub enum Error {
     Discovery(#[from] registry::Error),
     #[error("this member advertises {advertised}, but its data belongs to the member at {stored}")]
     Moved { advertised: String, stored: String },
+    /// The start must begin anew.
+    #[error("the files of the member have changed while it waited")]
+    FilesChanged,
     /// A repair has given up.
     #[error(transparent)]
     Repair(Fatal),

@@ -1,4 +1,4 @@
-//! `--members-file` between a stop and a start: looks for a missing volume, and runs an approved recovery.
+//! What precedes each start: looks for a missing volume, and with `--members-file` runs an approved recovery.
 
 use std::path::Path;
 

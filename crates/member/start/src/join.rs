@@ -1,5 +1,4 @@
-//! Queries the other members before a first start: finds the running cluster to join, or checks that this member has
-//! not been started in the new cluster before.
+//! Finds the running cluster that a member joins at its first start.
 
 use std::time::Duration;
 
@@ -9,29 +8,23 @@ use engine::peer::client::Dialer;
 use engine::peer::rpc_client::{self, Cluster};
 use logging as log;
 use nonblocking::net::lookup_blocking;
-use settings::{ClusterState, Config};
+use settings::Config;
 use store::{Member, Version};
 
-use crate::{Error, initial_members, own_member, wait_for_dns};
+use crate::Error;
+use crate::initial::{initial_members, own_member, wait_for_dns};
 
 /// Timeout of a request for the members of a running cluster.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(10);
-/// Timeout of the same request for a new cluster, whose other members are usually not running yet.
-const NEW_CLUSTER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Returns the running cluster that this member joins at its first start, or `None` if it starts a new cluster.
+/// Returns the running cluster that this member joins with `--initial-cluster-state=existing`.
 ///
 /// # Errors
-/// No member of the cluster responds, the cluster differs from `--initial-cluster` or has an incompatible version, or
-/// this member has been started in the new cluster before.
-pub async fn find(config: &Config, dialer: &Dialer) -> Result<Option<Cluster>, Error> {
+/// No member of the cluster responds, or the cluster differs from `--initial-cluster` or has an incompatible version.
+pub async fn find(config: &Config, dialer: &Dialer) -> Result<Cluster, Error> {
     let local = initial_members(config)?;
     own_member(&local, config)?;
     let others = other_urls(&local, &config.name);
-    if config.initial_cluster_state == ClusterState::New {
-        refuse_if_known(&local, &others, config, dialer).await?;
-        return Ok(None);
-    }
     if !config.discovery.endpoints.is_empty() {
         let reason = "discovery URL should not be set when joining existing initial cluster";
         return Err(Error::Config(reason.into()));
@@ -51,34 +44,15 @@ pub async fn find(config: &Config, dialer: &Dialer) -> Result<Option<Cluster>, E
     if !is_compatible(&cluster, own.id, config, dialer).await {
         return Err(Error::Incompatible);
     }
-    Ok(Some(cluster))
+    Ok(cluster)
 }
 
 /// Returns the sorted peer URLs of all members except the one named `name`.
-pub(crate) fn other_urls(members: &[Member], name: &str) -> Vec<String> {
+fn other_urls(members: &[Member], name: &str) -> Vec<String> {
     let mut urls: Vec<String> =
         members.iter().filter(|m| m.name != name).flat_map(|m| m.peer_urls.clone()).collect();
     urls.sort();
     urls
-}
-
-/// Fails if the cluster already has client URLs of this member. Then the member was started before and may have voted,
-/// and it must not vote again without its log.
-pub(crate) async fn refuse_if_known(
-    local: &[Member],
-    others: &[String],
-    config: &Config,
-    dialer: &Dialer,
-) -> Result<(), Error> {
-    let Some(own) = local.iter().find(|m| m.name == config.name) else { return Ok(()) };
-    let Ok(cluster) = rpc_client::cluster(dialer, others, NEW_CLUSTER_TIMEOUT, false, |_| true).await else {
-        return Ok(());
-    };
-    let known = cluster.members.iter().any(|m| m.id == own.id && !m.client_urls.is_empty());
-    match known {
-        true => Err(Error::AlreadyBootstrapped(own.id)),
-        false => Ok(()),
-    }
 }
 
 /// Returns this member with the id that it has in the cluster. Fails unless the members of the cluster are those of

@@ -11,9 +11,33 @@ use engine::peer::client::Dialer;
 use engine::{Host, Standby, resources, task};
 use futures_util::future::LocalBoxFuture;
 use logging as log;
+use replica::DataDir;
 use settings::Config;
 
-use crate::{Error, Opener, discovery};
+use crate::wait::Ports;
+use crate::{Error, data_dir, discovery};
+
+/// Opens or creates the files of a member that has not started yet.
+pub(crate) struct Opener {
+    pub disk: Arc<dyn Disk>,
+    pub dir: DataDir,
+    /// See [`engine::Host::waits_for_lock`].
+    pub waits_for_lock: bool,
+    /// Whether the cluster has confirmed the advertised peer URLs, although the files have others.
+    pub is_move_accepted: bool,
+}
+
+impl Opener {
+    /// Describes the files, without accessing the disk.
+    pub fn new(disk: &Arc<dyn Disk>, config: &Config, waits_for_lock: bool) -> Opener {
+        Opener { disk: disk.clone(), dir: data_dir(disk, config), waits_for_lock, is_move_accepted: false }
+    }
+
+    /// Returns whether the member has been started or restored before.
+    pub fn has_log(&self) -> bool {
+        self.dir.is_initialized()
+    }
+}
 
 /// Calls `on_bound` between the listeners and the files. Must be called inside a runtime.
 pub fn open<'a>(
@@ -35,7 +59,7 @@ pub fn open<'a>(
         let pinned = Arc::new(PinnedDisk::default());
         let disk: Arc<dyn Disk> = pinned.clone();
         let files = Opener { is_move_accepted, ..Opener::new(&disk, &config, host.waits_for_lock) };
-        let is_restart = files.exist();
+        let is_restart = files.has_log();
         if is_restart {
             pin_directories(&pinned, &config);
         } else {
@@ -46,23 +70,18 @@ pub fn open<'a>(
         lifecycle_log::starting(&config, is_restart);
 
         let begun = Instant::now();
-        let failed = |error: &Error| {
-            log::error!("bootstrap failed", "error" = replica::without_advice(&error.to_string()).to_owned())
+        let dialer = Dialer::new(&config).map_err(Error::other).inspect_err(log_failure)?;
+        let ports = Ports { dialer: &dialer, standby: &standby, peer_listeners: &listeners.peers };
+        let member = match is_restart {
+            true => files.restart(&config, ports).await,
+            false => files.first_start(&config, ports).await,
         };
-        let dialer = Dialer::new(&config).map_err(Error::other).inspect_err(failed)?;
-        let restored = match is_restart {
-            true => files.restart(&config, &dialer).await,
-            false if config.auto_bootstrap => {
-                files.auto_start(&config, &dialer, &listeners.peers, &standby).await
-            }
-            false => files.first_start(&config, &dialer, &listeners.peers, &standby).await,
-        };
-        let restored = restored.inspect_err(failed)?;
+        let member = member.inspect_err(log_failure)?;
         pin_directories(&pinned, &config);
-        lifecycle_log::booted(&config, &restored);
+        lifecycle_log::booted(&config, &member);
 
         Ok(Opened {
-            started: StartTimes { begun, opened: begun.elapsed(), took: restored.took },
+            started: StartTimes { begun, opened: begun.elapsed(), took: member.took },
             database: crate::database(&disk, &config),
             disk: pinned,
             config,
@@ -71,9 +90,15 @@ pub fn open<'a>(
             peer_limits,
             standby,
             dialer,
-            restored,
+            member,
         })
     })
+}
+
+fn log_failure(error: &Error) {
+    if !matches!(error, Error::FilesChanged) {
+        log::error!("bootstrap failed", "error" = replica::without_advice(&error.to_string()).to_owned());
+    }
 }
 
 fn pin_directories(disk: &PinnedDisk, config: &Config) {

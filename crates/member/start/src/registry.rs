@@ -59,21 +59,13 @@ macro_rules! log_discovery {
     };
 }
 
-/// Result of the discovery.
-pub(crate) struct DiscoveryResult {
-    /// All members, in the form of `--initial-cluster`.
-    pub cluster: String,
-    /// Whether this member was registered before: it was started at least once.
-    pub was_listed: bool,
-}
-
 /// Registers this member (`own` is `name=url[,name=url]`) and waits for the others. Has no timeout: also waits while
 /// the discovery service cannot be reached.
 ///
 /// # Errors
 /// The cluster is full or its size is not configured; a registered URL is invalid; the discovery service refuses the
 /// user name and password; a certificate file is invalid.
-pub(crate) async fn join(registry: &Discovery, member_id: u64, own: &str) -> Result<DiscoveryResult, Error> {
+pub(crate) async fn join(registry: &Discovery, member_id: u64, own: &str) -> Result<String, Error> {
     let keys = Keys::new(registry, member_id);
     let joined = match Registry::open(registry, keys.clone()).await {
         Ok(mut registry) => registry.join(own).await,
@@ -81,7 +73,7 @@ pub(crate) async fn join(registry: &Discovery, member_id: u64, own: &str) -> Res
     };
     match &joined {
         Ok(joined) => {
-            log_discovery!(info, keys, "discovery joined cluster successfully", "cluster" = &joined.cluster);
+            log_discovery!(info, keys, "discovery joined cluster successfully", "cluster" = joined);
         }
         Err(error) => log_discovery!(
             error,
@@ -163,16 +155,16 @@ impl Registry {
         Ok(Registry { client, keys, failures: 0 })
     }
 
-    async fn join(&mut self, own: &str) -> Result<DiscoveryResult, Error> {
+    async fn join(&mut self, own: &str) -> Result<String, Error> {
         // Checked before registering, so that no member is added to a full cluster.
-        let was_listed = self.check().await?.contains(&self.keys.own);
+        self.check().await?;
         self.register(own).await;
         let mut listed = self.check().await?;
         while !self.wait(&mut listed).await {
             back_off(&self.keys, &mut self.failures, "waiting for peers").await;
             listed = self.check().await?;
         }
-        Ok(DiscoveryResult { cluster: listed.initial_cluster()?, was_listed })
+        listed.initial_cluster()
     }
 
     /// Reads the registered members, and retries until this succeeds. Fails if the cluster is full without this member.

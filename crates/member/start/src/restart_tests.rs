@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use ::raft::{Index, MemberId, Role, Snapshot};
 use disk::{Disk, MemDisk, Open};
+use engine::opened::OpenedMember;
 use engine::peer::rpc_client::Cluster;
 use node::{Input, Node, Proposal};
 use prost::Message as _;
@@ -15,7 +16,6 @@ use settings::Config;
 use store::Store;
 use wal::{SnapshotRecord, Wal, codec};
 
-use crate::RestoredMember;
 use crate::tests::{boot, new_member_config};
 
 type Outcome<T> = Result<T, Box<dyn std::error::Error>>;
@@ -31,7 +31,7 @@ impl Member {
     /// Starts the member and waits until it is the leader.
     fn start(disk: &MemDisk, config: &Config) -> Outcome<Member> {
         let disk: Arc<dyn Disk> = Arc::new(disk.clone());
-        let RestoredMember { wal, store, restored, member_id, .. } = boot(&disk, config, None)?;
+        let OpenedMember { wal, store, restored, member_id, .. } = boot(&disk, config, None)?;
         let mut config = node::Config::new(MemberId(member_id), 1);
         config.snapshot_index = restored.snapshot_index;
         let mut member = Member { disk, wal, store, node: Node::new(config, restored)? };

@@ -1,20 +1,30 @@
 //! Tests of the start of a member, and helpers for other tests.
 
+use std::path::Path;
+use std::sync::Arc;
+
 use ::raft::{ConfState, Entry, EntryKind, HardState, Index, MemberId, Term};
 use backend::{Bucket, schema};
 use bytes::Bytes;
+use disk::{Disk, Open};
+use engine::opened::OpenedMember;
+use engine::peer::client::Dialer;
+use engine::peer::rpc_client::Cluster;
 use prost::Message as _;
 use proto::raftpb;
+use settings::Config;
 use store::Store;
 use wal::Wal;
 
 use super::*;
+use crate::files::prepare_dirs;
+use crate::open::Opener;
 
 /// Opens or creates the files, without asking other members.
-pub fn boot(disk: &Arc<dyn Disk>, config: &Config, joined: Option<Cluster>) -> Result<RestoredMember, Error> {
+pub fn boot(disk: &Arc<dyn Disk>, config: &Config, joined: Option<Cluster>) -> Result<OpenedMember, Error> {
     let files = Opener::new(disk, config, false);
     prepare_dirs(disk, config)?;
-    if !files.exist() {
+    if !files.has_log() {
         return files.create(config, joined);
     }
     futures_util::FutureExt::now_or_never(files.open(config, &Dialer::new(config).unwrap()))
@@ -33,7 +43,7 @@ pub fn new_member_config() -> Config {
     }
 }
 
-pub fn start(disk: &disk::MemDisk) -> RestoredMember {
+pub fn start(disk: &disk::MemDisk) -> OpenedMember {
     boot(&(Arc::new(disk.clone()) as Arc<dyn Disk>), &new_member_config(), None).unwrap()
 }
 
@@ -85,7 +95,7 @@ fn interrupt_first_start(wal_dir: &str) {
                 return assert!(op > 10, "only {op} operations");
             }
             let disk = disk.crash(seed);
-            let RestoredMember { restored, .. } = boot_from(&disk).unwrap();
+            let OpenedMember { restored, .. } = boot_from(&disk).unwrap();
             assert!(disk.exists(lost_and_found));
             let commit_and_len = (restored.hard_state.commit, restored.entries.len());
             assert_eq!(
@@ -111,7 +121,7 @@ fn put_file(disk: &dyn Disk, path: &Path, bytes: &[u8]) {
 #[test]
 fn database_older_than_the_snapshot_is_replaced_by_the_received_one() {
     let disk = disk::MemDisk::new(0);
-    let (config, RestoredMember { mut wal, mut store, restored, member_id, .. }) =
+    let (config, OpenedMember { mut wal, mut store, restored, member_id, .. }) =
         (new_member_config(), start(&disk));
     let change = raftpb::ConfChange::decode(restored.entries[0].data.clone()).unwrap();
     store.apply_conf_change(1, 1, &change);

@@ -23,12 +23,20 @@ impl Listing {
         let entries = dirs.into_iter().flat_map(std::fs::read_dir).flatten().flatten();
         // The waiting member writes this marker itself.
         let files =
-            entries.filter(|entry| entry.file_name() != replica::CONFLICT_MARKER).filter_map(|entry| {
+            entries.filter(|entry| entry.file_name() != replica::ONLY_COPY_MARKER).filter_map(|entry| {
                 let file =
                     entry.metadata().ok().filter(|file| file.is_file() || entry.file_name() == wal::FENCE)?;
                 Some((entry.path(), (file.ino(), file.len(), file.modified().ok())))
             });
         Listing(files.collect())
+    }
+
+    /// Waits while the files keep changing, because a person may still be copying or deleting them.
+    pub(crate) async fn wait_until_settled(mut self, config: &Config) {
+        while Listing::of(config) != self {
+            self = Listing::of(config);
+            tokio::time::sleep(upkeep::members_file::INTERVAL).await;
+        }
     }
 }
 
@@ -39,9 +47,9 @@ pub(crate) fn inspect(config: &Config, finding: Finding) -> Files {
 }
 
 /// Stores that the files have writes which the leader lacks. After a failure, the next round tries again.
-pub(crate) fn remember_conflict(config: &Config) {
+pub(crate) fn remember_only_copy(config: &Config) {
     let database = super::database(&(Arc::new(OsDisk) as _), config);
-    let _ = database.update_log_status(|log_status| log_status.has_conflict = true);
+    let _ = database.update_log_status(|log_status| log_status.has_only_copy = true);
 }
 
 /// Reads what the files with this `finding` still tell. Changes nothing.
@@ -60,7 +68,8 @@ pub fn read_history(config: &Config, finding: Finding) -> History {
     history.beginning.first_request = database.stored_first_request();
 
     if finding == Finding::DamagedLog
-        && let Ok(Ok(stored)) = super::open_read_only(config).map(|backend| store::Inspection::of(&backend))
+        && let Ok(Ok(stored)) =
+            crate::files::open_read_only(config).map(|backend| store::Inspection::of(&backend))
     {
         history.add_database(&stored, &config.name);
     }

@@ -2,14 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::future::{pending, ready};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use engine::end::StartError;
 use engine::listeners::BoundListener;
 use engine::peer::client::Dialer;
 use engine::peer::identity;
-use engine::peer::rpc_client::Cluster;
+use engine::peer::rpc_client::{self, Cluster};
 use engine::standby::Standby;
+use futures_util::future::join_all;
+use golang::Url;
 use grpc::http1::HttpHandler;
 use lifecycle::wait::{Action, CALLERS_MAX, Files, NewCluster, SEE_ERROR, Situation, Waiter};
 use logging as log;
@@ -23,12 +27,16 @@ use upkeep::members_file::{self, Attempts};
 use upkeep::{BackupProbe, reports};
 
 use crate::blockers;
+use crate::first_start::plan_first_start;
+use crate::initial::{initial_members, new_cluster, own_member};
 use crate::rescue::{self, Preview};
 use crate::unusable::{self, Listing};
-use crate::{Error, StartError, join, moved, new_cluster, old_peers, own_member};
+use crate::{Error, discovery, join, moved, old_peers};
 
-/// Pause before each round of questions. A cluster that lists this member calls it several times meanwhile.
+/// Pause between two rounds of questions. A cluster that lists this member calls it several times meanwhile.
 const ROUND_PAUSE: Duration = Duration::from_millis(500);
+/// Time after which a peer counts as silent for a member that then begins its cluster.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval at which the member looks for a change of its files.
 const FILES_INTERVAL: Duration = Duration::from_millis(200);
 /// Interval at which a lasting reason to wait is logged again.
@@ -37,7 +45,11 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
 /// Why a member does not start at once.
 #[derive(Clone, Copy)]
 pub(crate) enum Obstacle<'a> {
-    /// It has no log, and has this backup.
+    /// It would bootstrap a cluster, without `--auto-bootstrap`.
+    PlainBootstrap,
+    /// It was restored as the only member, and has never served.
+    Restored,
+    /// It has `--auto-bootstrap` and this backup, but no log.
     NoLog(&'a BackupProbe),
     /// It has failed on the listed files with this error.
     Unusable { finding: Finding, error: &'a str, files: &'a Listing },
@@ -49,17 +61,25 @@ pub enum Outcome {
     Restart,
     /// Likewise, and its cluster has confirmed its new peer URLs.
     MoveAccepted,
+    /// It serves the restored cluster.
+    Uncontradicted,
     /// It creates its files. If it joins a cluster, that has these members.
     FirstStart(FirstStart, Vec<Member>),
+}
+
+/// How a member that does not serve talks to its peers and answers probes.
+#[derive(Clone, Copy)]
+pub(crate) struct Ports<'a> {
+    pub dialer: &'a Dialer,
+    pub standby: &'a Standby,
+    pub peer_listeners: &'a [BoundListener],
 }
 
 /// What a wait needs.
 pub(crate) struct Wait<'a> {
     pub config: &'a Config,
     pub obstacle: Obstacle<'a>,
-    pub dialer: &'a Dialer,
-    pub standby: &'a Standby,
-    pub peer_listeners: &'a [BoundListener],
+    pub ports: Ports<'a>,
     /// Returns whether a volume was mounted, or a tool has changed the files.
     pub have_files_changed: &'a dyn Fn() -> bool,
 }
@@ -80,6 +100,8 @@ struct Rounds<'a> {
     shared: &'a Shared,
     waiter: Waiter,
     begun: Instant,
+    /// Whether the next round begins with [`ROUND_PAUSE`].
+    pauses: bool,
     restores: Attempts,
     preview: Option<Preview>,
     /// The last reason in the log, and its time.
@@ -91,13 +113,16 @@ impl Wait<'_> {
     pub(crate) async fn run(&self) -> Result<Outcome, StartError> {
         let config = self.config;
         let files = match self.obstacle {
-            Obstacle::NoLog(_) => blockers::files_without_log(config),
+            Obstacle::PlainBootstrap | Obstacle::NoLog(_) => blockers::files_without_log(config),
+            Obstacle::Restored => Files::Restored,
             Obstacle::Unusable { finding, .. } => unusable::inspect(config, finding),
         };
         let shared = Arc::new(Shared::default());
         *shared.situation.lock() = Situation {
             name: config.name.clone(),
             peer_urls: config.advertise_peer_urls.iter().map(ToString::to_string).collect(),
+            data_dir: config.data_dir.clone(),
+            trusts_silence: !config.auto_bootstrap,
             updates_peer_urls: config.update_peer_urls,
             repairs: config.auto_repair,
             files,
@@ -110,10 +135,12 @@ impl Wait<'_> {
             shared: &shared,
             waiter: Waiter::new(membership::HOLD_MS),
             begun: Instant::now(),
+            pauses: self.listens_first(),
             restores: Attempts::default(),
             preview: None,
             logged: (String::new(), Instant::now()),
         };
+        let Ports { standby, peer_listeners, .. } = self.ports;
         let mut listed_max = 0;
         loop {
             let list = read_list(config).await;
@@ -124,18 +151,39 @@ impl Wait<'_> {
                     Obstacle::NoLog(backup) => {
                         blockers::keep_updated(&config, &shared.situation, backup).await
                     }
-                    Obstacle::Unusable { .. } => pending().await,
+                    Obstacle::PlainBootstrap | Obstacle::Restored | Obstacle::Unusable { .. } => {
+                        pending().await
+                    }
                 }
             };
             let outcome = tokio::select! {
                 outcome = rounds.run(&config) => outcome?,
                 never = update_blocker => match never {},
-                never = self.standby.answer_peers(self.peer_listeners, peer_handler(shared.clone())) => match never {},
+                never = standby.answer_peers(peer_listeners, peer_handler(shared.clone())) => match never {},
             };
             if let Some(outcome) = outcome {
+                standby.set_awaits_bootstrap(false);
+                standby.set_reason(engine::standby::OPENING);
                 return Ok(outcome);
             }
             log::info!("the members file has changed", "path" = &config.members_file);
+        }
+    }
+
+    /// Returns whether even the first round waits for callers.
+    fn listens_first(&self) -> bool {
+        let config = self.config;
+        match self.obstacle {
+            Obstacle::NoLog(_) | Obstacle::Unusable { .. } => true,
+            Obstacle::Restored => false,
+            // A member that lists only itself, as kubeadm's first one does, has nobody to ask. Developers and their tests
+            // start such members on loopback all the time, and should not wait.
+            Obstacle::PlainBootstrap => {
+                let is_alone = initial_members(config).is_ok_and(|members| members.len() == 1);
+                is_alone
+                    && !discovery::uses_registry(config)
+                    && !config.advertise_peer_urls.iter().all(is_local)
+            }
         }
     }
 
@@ -167,18 +215,14 @@ impl Wait<'_> {
         }
 
         let is_listed = situation.list.is_none() || situation.own_list().is_some();
-        if is_listed && matches!(self.obstacle, Obstacle::NoLog(_)) {
-            let (initial, own_id) = new_cluster(&config)?;
-            let listed = |member: &Member| Listed {
-                name: member.name.trim().into(),
-                peer_urls: member.peer_urls.clone(),
-            };
-            situation.others = initial.iter().filter(|member| member.id != own_id).map(listed).collect();
-            situation.new_cluster = Some(NewCluster {
-                id: bootstrap::cluster_id(&initial),
-                own: own_member(&initial, &config)?.clone(),
-            });
-            situation.blocker = Some(blockers::unchecked());
+        if matches!(self.obstacle, Obstacle::Restored) {
+            // A member that has data starts whatever its list says.
+            let initial = initial_members(&config).unwrap_or_default();
+            put_new_cluster(&mut situation, &initial, &config);
+        } else if is_listed && matches!(self.obstacle, Obstacle::PlainBootstrap | Obstacle::NoLog(_)) {
+            let (initial, _) = new_cluster(&config)?;
+            put_new_cluster(&mut situation, &initial, &config);
+            situation.blocker = matches!(self.obstacle, Obstacle::NoLog(_)).then(blockers::unchecked);
 
             *listed_max = initial.len().max(*listed_max);
             if initial.len() < *listed_max {
@@ -208,15 +252,16 @@ impl Rounds<'_> {
                 situation = self.look_around(config) => situation,
                 () = self.wait.files_change() => return Ok(Some(Outcome::Restart)),
             };
+            self.pauses = true;
             if read_list(config).await != situation.list {
                 return Ok(None);
             }
 
             let action = self.waiter.decide(self.begun.elapsed().as_millis() as u64, &situation);
             if self.waiter.holds_only_copy(&situation) {
-                unusable::remember_conflict(config);
+                unusable::remember_only_copy(config);
             }
-            self.wait.standby.set_awaits_bootstrap(situation.awaits_bootstrap());
+            self.wait.ports.standby.set_awaits_bootstrap(situation.awaits_bootstrap());
             *self.shared.replace.lock() = match action {
                 Action::AskForReplacement { id, .. } => Some(id),
                 _ => None,
@@ -233,7 +278,9 @@ impl Rounds<'_> {
             true => None,
             false => Some(members_file::read_approval(config).await),
         };
-        sleep(ROUND_PAUSE).await;
+        if self.pauses {
+            sleep(ROUND_PAUSE).await;
+        }
 
         let own_urls = self.shared.situation.lock().peer_urls.clone();
         let mut callers = std::mem::take(&mut *self.shared.callers.lock());
@@ -250,13 +297,35 @@ impl Rounds<'_> {
             Vec::from_iter(others.iter().chain(&callers).map(|asked| asked.peer_urls.clone()));
         addresses.sort();
         addresses.dedup();
-        let answers = reports::ask_any_release(self.wait.dialer, addresses).await;
+        let dialer = self.wait.ports.dialer;
+        let answers = match self.wait.obstacle {
+            Obstacle::PlainBootstrap | Obstacle::Restored => {
+                reports::ask_for_members(dialer, addresses, SILENCE_TIMEOUT).await
+            }
+            Obstacle::NoLog(_) | Obstacle::Unusable { .. } => {
+                reports::ask_any_release(dialer, addresses).await
+            }
+        };
 
         let salvage = self.preview.as_ref().and_then(Preview::code);
         let lacks_space = unusable::lack_of_space(config);
-        let mut situation = self.shared.situation.lock();
-        situation.now_s = engine::unix_seconds();
-        Situation { approval, callers, answers, salvage, lacks_space, ..situation.clone() }
+        self.shared.situation.lock().now_s = engine::unix_seconds();
+        let situation = Situation {
+            approval,
+            callers,
+            answers,
+            salvage,
+            lacks_space,
+            ..self.shared.situation.lock().clone()
+        };
+
+        // All releases answer this request after a linearizable read.
+        let leaders = situation.unknown_leaders().map(async |peer| {
+            let answer = rpc_client::downgrade_enabled(dialer, &peer.peer_urls, SILENCE_TIMEOUT).await;
+            answer.is_ok().then(|| peer.peer_urls.clone())
+        });
+        let with_leader = join_all(leaders).await.into_iter().flatten().collect();
+        Situation { with_leader, ..situation }
     }
 
     /// Returns `None` if the wait goes on.
@@ -271,15 +340,15 @@ impl Rounds<'_> {
             Action::Exit(reason) => return Err(Error::Config(reason).into()),
             Action::Restart => return Ok(Some(Outcome::Restart)),
             Action::AcceptMove => return Ok(Some(Outcome::MoveAccepted)),
-            Action::Bootstrap => {
-                let (initial, member) = new_cluster(config)?;
-                let ids = Ids { member, cluster: bootstrap::cluster_id(&initial) };
-                return Ok(Some(Outcome::FirstStart(FirstStart::Create(ids, initial), Vec::new())));
+            Action::ExitAsBootstrapped(id) => return Err(Error::AlreadyBootstrapped(id).into()),
+            Action::Begin if situation.files == Files::Restored => return Ok(Some(Outcome::Uncontradicted)),
+            Action::Begin => {
+                return Ok(Some(Outcome::FirstStart(plan_first_start(config, None)?, Vec::new())));
             }
             Action::Join { cluster, id, members } => {
                 let joined = Cluster { id: cluster, members };
-                old_peers::refuse(&joined.members, config, self.wait.dialer).await?;
-                if join::is_compatible(&joined, id, config, self.wait.dialer).await {
+                old_peers::refuse(&joined.members, config, self.wait.ports.dialer).await?;
+                if join::is_compatible(&joined, id, config, self.wait.ports.dialer).await {
                     return Ok(Some(Outcome::FirstStart(
                         FirstStart::Join(Ids { member: id, cluster }),
                         joined.members,
@@ -315,7 +384,7 @@ impl Rounds<'_> {
                 return Ok(None);
             }
             Action::Salvage(approval) => {
-                self.wait.standby.set_reason("this member is salvaging its data");
+                self.wait.ports.standby.set_reason("this member is salvaging its data");
                 self.preview = rescue::salvage(config, situation, &approval).await.err();
                 return Ok(self.preview.is_none().then_some(Outcome::Restart));
             }
@@ -327,16 +396,19 @@ impl Rounds<'_> {
     /// Tells the log and the probes why the member waits. Errors and previews can name keys, so only the log gets them.
     fn announce(&mut self, reason: String) {
         let (message, error) = match self.wait.obstacle {
-            Obstacle::NoLog(_) if self.shared.situation.lock().files == Files::Incomplete => {
+            Obstacle::Restored => ("this member was restored, and waits", ""),
+            Obstacle::PlainBootstrap | Obstacle::NoLog(_)
+                if self.shared.situation.lock().files == Files::Incomplete =>
+            {
                 ("this member has a database but no log, and waits", "")
             }
-            Obstacle::NoLog(_) => ("this member has no data, and waits", ""),
+            Obstacle::PlainBootstrap | Obstacle::NoLog(_) => ("this member has no data, and waits", ""),
             Obstacle::Unusable { finding: Finding::Removed, .. } => {
                 ("this member was removed, and waits", "")
             }
             Obstacle::Unusable { error, .. } => ("this member cannot use its data, and waits", error),
         };
-        self.wait.standby.set_reason(&format!("{message}: {reason}"));
+        self.wait.ports.standby.set_reason(&format!("{message}: {reason}"));
         if self.logged.0 == reason && self.logged.1.elapsed() < REPEAT_INTERVAL {
             return;
         }
@@ -360,6 +432,21 @@ impl Rounds<'_> {
         }
         self.logged = (reason, Instant::now());
     }
+}
+
+/// Describes the cluster of the `initial` members, and takes all but this one for the others.
+fn put_new_cluster(situation: &mut Situation, initial: &[Member], config: &Config) {
+    let own = own_member(initial, config).ok();
+    let listed =
+        |member: &Member| Listed { name: member.name.trim().into(), peer_urls: member.peer_urls.clone() };
+    situation.others = initial.iter().filter(|member| Some(*member) != own).map(listed).collect();
+    situation.new_cluster =
+        own.map(|own| NewCluster { id: bootstrap::cluster_id(initial), own: own.clone() });
+}
+
+fn is_local(url: &Url) -> bool {
+    let host = url.host_name();
+    url.is_socket_file() || host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }
 
 async fn read_list(config: &Config) -> Option<Result<List, String>> {
@@ -395,7 +482,7 @@ fn peer_handler(shared: Arc<Shared>) -> HttpHandler {
 /// Keeps a member alive that has failed with `error`, until it should try to start again. Clients find closed
 /// ports meanwhile. Must be called inside a runtime.
 pub async fn until_usable(config: &Config, finding: Finding, error: &str) -> Result<Outcome, StartError> {
-    let mut files = Listing::of(config);
+    let files = Listing::of(config);
     let standby =
         Standby::between_runs(config.clone(), &format!("this member waits: {}", finding.summary()))?;
     let mut config = config.clone();
@@ -403,20 +490,17 @@ pub async fn until_usable(config: &Config, finding: Finding, error: &str) -> Res
     let wait = Wait {
         config: &config,
         obstacle: Obstacle::Unusable { finding, error, files: &files },
-        dialer: &Dialer::new(&config)?,
-        standby: &standby,
-        peer_listeners: &engine::listeners::bind_peers(&config)?,
+        ports: Ports {
+            dialer: &Dialer::new(&config)?,
+            standby: &standby,
+            peer_listeners: &engine::listeners::bind_peers(&config)?,
+        },
         have_files_changed: &|| {
             Listing::of(&config) != files
                 || finding == Finding::Unmounted && crate::inspect::check_volumes(&config).is_ok()
         },
     };
     let outcome = wait.run().await?;
-
-    // A person may still be copying or deleting files.
-    while Listing::of(&config) != files {
-        files = Listing::of(&config);
-        sleep(members_file::INTERVAL).await;
-    }
+    files.wait_until_settled(&config).await;
     Ok(outcome)
 }

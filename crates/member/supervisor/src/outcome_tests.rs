@@ -23,7 +23,7 @@ enum Symptom {
     Marker,
     /// A comparison finds the database damaged, and the others can spare the member.
     Comparison,
-    /// Only a member with a members file looks for these.
+    /// Only a member with a members file looks for this.
     Moved,
     Unmounted,
 }
@@ -137,8 +137,7 @@ fn outcome(symptom: Symptom, flags: &str, others: &str) -> Vec<&'static str> {
     let mut step = Step::Inspect;
     loop {
         let event = match (step, symptom) {
-            (Step::Inspect, Symptom::Unmounted) if flags.contains('M') => Event::Unmounted,
-            (Step::Inspect, Symptom::Unmounted) => return vec!["(no files)"],
+            (Step::Inspect, Symptom::Unmounted) => Event::Unmounted,
             (Step::Inspect, _) => Event::Inspected { needs_copy },
             (Step::Repair(_), _) if attempt.is_ok() => return end(done, &["repair", "serve"]),
             (Step::Repair(3_600_000..), _) => return end(done, &["retry"]),

@@ -88,13 +88,14 @@ impl<'a> Member<'a> {
     }
 
     async fn inspect(&mut self) -> Result<Event, Error> {
-        if self.config.members_file.is_empty() {
-            return Ok(self.inspect_database().await);
-        }
         if let Err(error) = inspect::check_volumes(&self.config) {
             self.last_end = Err(Error::other(error));
             return Ok(Event::Unmounted);
         }
+        if self.config.members_file.is_empty() {
+            return Ok(self.inspect_database().await);
+        }
+
         start::finish_setting_aside(&self.config).map_err(Error::other)?;
         if self.due_recovery.is_none() {
             self.due_recovery = inspect::interrupted_recovery(&self.config).await;
@@ -127,6 +128,7 @@ impl<'a> Member<'a> {
                 runtime.close();
                 event
             }
+            Err(Error::FilesChanged) => Ok(Event::Waited),
             Err(error) => {
                 let event = event_of_start(&error);
                 self.last_end = Err(error);

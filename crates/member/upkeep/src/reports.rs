@@ -67,6 +67,14 @@ pub async fn ask_any_release(dialer: &Dialer, addresses: Vec<Vec<String>>) -> An
     .await
 }
 
+/// Makes a report of the members that each of `addresses` lists, with a single request.
+pub async fn ask_for_members(dialer: &Dialer, addresses: Vec<Vec<String>>, timeout: Duration) -> Answers {
+    ask_each(addresses, |url| async move {
+        parse_members(&get(dialer, &url, "/members", timeout).await?).map(Answer::Report)
+    })
+    .await
+}
+
 /// Takes the first answer at the URLs of each member.
 async fn ask_each<F: Future<Output = Result<Answer, StartError>>>(
     addresses: Vec<Vec<String>>,

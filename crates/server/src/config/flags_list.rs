@@ -295,7 +295,7 @@ pub(super) static FLAGS: &[Flag] = &[
     flag("bootstrap-defrag-threshold-megabytes", Maintenance, Uint(|d| &mut d.config.bootstrap_defrag_threshold_megabytes), Supported,
         "Defragment the database at the start if this frees at least this many megabytes; 0 to disable."),
     flag("force-new-cluster", Unsafe, Bool(|d| &mut d.config.force_new_cluster), Supported,
-        "Start a single-member cluster from existing data, for disaster recovery. Acts again only after a start without it. Causes split brain if the others still have a quorum."),
+        "Start a single-member cluster from existing data, for disaster recovery. Acts again only after a start without it, or if the only other voter has never started. Causes split brain if the others still have a quorum."),
     flag("unsafe-no-fsync", Unsafe, Bool(|d| &mut d.config.unsafe_no_fsync), Supported,
         "Never sync files to disk. A crash loses data."),
 ];

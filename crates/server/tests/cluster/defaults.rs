@@ -114,34 +114,6 @@ fn forced_start_keeps_acknowledged_writes_and_acts_once() {
 }
 
 #[test]
-fn first_member_beyond_loopback_creates_no_files_while_its_old_cluster_calls() {
-    let mut cluster = Cluster::unstarted(&[&balsa()], &["--strict-reconfig-check=false"]);
-    // Linux connects this address to loopback.
-    let url = format!("http://0.0.0.0:{}", cluster.members[0].peer_port);
-    let name = cluster.members[0].name.clone();
-    cluster.members[0]
-        .flags
-        .extend([format!("--initial-advertise-peer-urls={url}"), format!("--initial-cluster={name}={url}")]);
-    cluster.restart(0);
-    let second = cluster.add(&balsa());
-    let members = format!("--initial-cluster={name}={url},{}", cluster.members[second].entry());
-    cluster.members[second].flags.push(members);
-    cluster
-        .ctl(0, &["member", "add", "second", &format!("--peer-urls={}", cluster.members[second].peer_url())]);
-    cluster.restart(second);
-
-    cluster.kill(0);
-    fs::remove_dir_all(&cluster.members[0].data_dir).expect("a data directory");
-    cluster.spawn(0);
-    cluster.wait_log(0, "would bootstrap a second cluster");
-    assert_eq!(cluster.wait_exit(0), Some(1));
-    assert!(!cluster.members[0].data_dir.join("member/wal").exists());
-
-    cluster.kill(second);
-    cluster.restart(0);
-}
-
-#[test]
 #[ignore = "external: Go etcd 3.5.1"]
 fn voter_that_differs_from_a_quorum_of_go_voters_stops_serving() {
     let go = go_etcd_3_5_1();

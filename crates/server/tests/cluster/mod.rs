@@ -1,6 +1,7 @@
 //! Tests with clusters of several members: replication, repairs, membership changes, and clusters with members of Go etcd.
 
 mod advice;
+mod beginnings;
 mod connections;
 mod contested;
 mod contradictions;

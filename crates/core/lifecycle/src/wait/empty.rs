@@ -1,4 +1,4 @@
-//! The rows for a member without a log.
+//! The rows for a member with `--auto-bootstrap` and without a log.
 
 use membership::{Answer, Bootstrap, List, Listed, Report, State, rescue};
 
@@ -110,27 +110,6 @@ fn attribute<'a>(asked: &'a str, answer: Result<&'a Report, String>) -> Vec<Stat
     }
 }
 
-/// Decides for an empty member without `--auto-bootstrap`, which lists only itself. `clusters` are those of its callers.
-///
-/// # Errors
-/// One of them lists the member. Whether it has a leader does not matter, because it may lack only this member.
-pub fn admit_first_member(
-    name: &str,
-    peer_urls: &[String],
-    mut clusters: impl Iterator<Item = Vec<store::Member>>,
-) -> Result<(), String> {
-    let is_own = |member: &store::Member| member.peer_urls.iter().any(|url| peer_urls.contains(url));
-    let Some(members) = clusters.find(|members| members.iter().any(is_own)) else { return Ok(()) };
-    let others = members.iter().filter(|member| !is_own(member)).flat_map(|member| member.peer_urls.clone());
-    Err(format!(
-        "this member has no data, and would bootstrap a second cluster, because a running one lists it beside {}. Mount \
-         the volume with its data. If that is lost, run '{}' on the endpoints of the others, and start with the settings \
-         that it prints. If those members only remember this address, stop them, or remove this member there",
-        Vec::from_iter(others).join(", "),
-        replica::replace_command(name)
-    ))
-}
-
 /// Decides by the clusters that run. Returns `None` if there is none whose word counts.
 fn join(new: &NewCluster, statements: &[Statement<'_>]) -> Option<Action> {
     let clusters =
@@ -164,7 +143,7 @@ fn join(new: &NewCluster, statements: &[Statement<'_>]) -> Option<Action> {
                     if running.beginning.is_empty()
                         && (running.cluster, listed.id) == (new.id, new.own.id) =>
                 {
-                    return Some(Action::Bootstrap);
+                    return Some(Action::Begin);
                 }
                 Some(listed) => {
                     return Some(Action::Join {
@@ -214,5 +193,5 @@ fn bootstrap(situation: &Situation, new: &NewCluster, statements: &[Statement<'_
         ));
     }
     assert!(situation.files == Files::Empty, "a member with data bootstraps a new cluster");
-    Action::Bootstrap
+    Action::Begin
 }

@@ -10,23 +10,27 @@
 //! | damaged or outdated | a leader of its cluster that continues its history | asks to be replaced |
 //! | without a log | a cluster that lists it, and in which it has never run | joins |
 //! | none | that all others are empty, that nobody objects, and that the list still permits it | bootstraps the cluster |
+//! | restored as the only member | that nobody [contradicts it](begin) | starts |
 //! | none | that all others are empty, and that the backup has a history | restores that, once approved |
 //! | damaged, or a database without a log | that all others are empty, if there are any | salvages them, once approved |
 //! | any | anything else, and silence above all | waits |
 //!
-//! With `--auto-bootstrap` alone, only the rows that join and bootstrap apply, and unusable files end the member.
+//! With `--auto-bootstrap` alone, only the rows that join and bootstrap apply, and unusable files end the member. Without
+//! it, an empty member need not hear from the others. No member begins a cluster while a row of [`begin`] contradicts it.
 
+mod begin;
 mod empty;
 mod situation;
 #[cfg(test)]
 mod tests;
 mod unusable;
 
+use std::collections::BTreeSet;
+
 use membership::rescue::{self, Approval};
 use membership::{List, Listed};
 use store::Member;
 
-pub use self::empty::admit_first_member;
 pub use self::situation::{Blocker, Files, NewCluster, Restorable, Situation};
 pub use self::unusable::SEE_ERROR;
 
@@ -41,12 +45,14 @@ pub enum Action {
     Wait(String),
     /// Ends with this error, which only a change of its settings can remove.
     Exit(String),
+    /// Ends, because its cluster has seen it run under this id.
+    ExitAsBootstrapped(u64),
     /// Tries its files again.
     Restart,
     /// Starts under its new peer URLs, at which its cluster has called it.
     AcceptMove,
-    /// Creates the [`NewCluster`].
-    Bootstrap,
+    /// Bootstraps the [`NewCluster`], or serves the [restored](Files::Restored) one.
+    Begin,
     /// Joins the `cluster` of these `members` as `id`.
     Join { cluster: u64, id: u64, members: Vec<Member> },
     /// Waits for this `reason`, and reports that the leader may replace the member `id`.
@@ -75,6 +81,10 @@ pub struct Waiter {
     first_round: Option<(u64, u64)>,
     /// The evidence of a conflict disappears as the leader's log grows.
     has_seen_conflict: bool,
+    /// The ids of the clusters that have had a leader in some round.
+    clusters_with_leader: BTreeSet<u64>,
+    /// The time of the last round in which a row of [`begin`] has contradicted the member.
+    contradicted_ms: Option<u64>,
 }
 
 impl Waiter {
@@ -87,6 +97,8 @@ impl Waiter {
             leftover_code: None,
             first_round: None,
             has_seen_conflict: false,
+            clusters_with_leader: BTreeSet::new(),
+            contradicted_ms: None,
         }
     }
 
@@ -96,7 +108,7 @@ impl Waiter {
     }
 
     /// Returns whether a round has shown that the leader lacks writes of this member. The caller stores that as
-    /// [`replica::LogStatus::has_conflict`].
+    /// [`replica::LogStatus::has_only_copy`].
     pub fn holds_only_copy(&self, situation: &Situation) -> bool {
         // A member that has nothing but a restore has no writes of its own.
         let is_just_restored =
@@ -108,7 +120,14 @@ impl Waiter {
     pub fn decide(&mut self, now_ms: u64, situation: &Situation) -> Action {
         self.observe(situation);
         let action = match &situation.files {
-            Files::Empty | Files::Incomplete => self.for_missing_log(situation),
+            Files::Restored => self.begin_unless_contradicted(now_ms, situation),
+            Files::Empty | Files::Incomplete if situation.trusts_silence => {
+                self.for_plain_bootstrap(now_ms, situation)
+            }
+            Files::Empty | Files::Incomplete => match self.for_missing_log(situation) {
+                Action::Begin => self.begin_unless_contradicted(now_ms, situation),
+                action => action,
+            },
             Files::Unusable(finding, history) => self.for_unusable(now_ms, situation, *finding, history),
         };
         self.assert_invariants(situation, &action);
@@ -148,8 +167,10 @@ impl Waiter {
         };
         match action {
             Action::Wait(_) | Action::Restart | Action::AcceptMove | Action::PreviewSalvage => {}
-            Action::Exit(_) => assert!(situation.list.is_none(), "a member with a members file exits"),
-            Action::Bootstrap | Action::Join { .. } => {
+            Action::Exit(_) | Action::ExitAsBootstrapped(_) => {
+                assert!(situation.list.is_none(), "a member with a members file exits");
+            }
+            Action::Begin | Action::Join { .. } => {
                 assert!(!matches!(files, Files::Unusable(..)), "unusable files count as empty");
             }
             Action::AskForReplacement { .. } => {

@@ -1,9 +1,14 @@
 //! What a member that does not serve knows, and what it tells the others.
 
+use std::collections::BTreeSet;
+
 use membership::rescue::Approval;
-use membership::{Answers, Bootstrap, History, List, Listed, Report, State};
+use membership::{Answers, Bootstrap, History, List, Listed, Report, Running, State};
 use replica::Finding;
 use store::Member;
+
+/// What a [restored](Files::Restored) member tells the others.
+const RESTORED: &str = "it was restored as a cluster of one, and has not served yet";
 
 /// What a member has on its disk.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -13,6 +18,8 @@ pub enum Files {
     Empty,
     /// A database, but no log.
     Incomplete,
+    /// A restore that has made it the only member, and on which it has never served.
+    Restored,
     /// Files on which it cannot run.
     Unusable(Finding, History),
 }
@@ -73,6 +80,10 @@ pub struct Situation {
     pub name: String,
     /// `--initial-advertise-peer-urls`
     pub peer_urls: Vec<String>,
+    /// `--data-dir`
+    pub data_dir: String,
+    /// Whether it bootstraps although listed members are silent, as it does without `--auto-bootstrap`.
+    pub trusts_silence: bool,
     /// `--update-peer-urls`
     pub updates_peer_urls: bool,
     /// `--auto-repair`
@@ -85,7 +96,7 @@ pub struct Situation {
     pub now_s: u64,
     /// The contents of `--rescue-file`, if that is set.
     pub approval: Option<Result<Approval, String>>,
-    /// Known if the member has no log, and its list or `--initial-cluster` has it.
+    /// Known if the member would begin a cluster, and its list or `--initial-cluster` has it.
     pub new_cluster: Option<NewCluster>,
     /// What speaks against that cluster.
     pub blocker: Option<Blocker>,
@@ -101,12 +112,36 @@ pub struct Situation {
     pub callers: Vec<Listed>,
     /// The answers of both.
     pub answers: Answers,
+    /// The peers that have answered a linearizable read, among those that are [in doubt](Situation::unknown_leaders).
+    pub with_leader: BTreeSet<Vec<String>>,
 }
 
 impl Situation {
     /// Returns the list, if it is usable and has this member.
     pub fn own_list(&self) -> Option<&List> {
         self.list.as_ref()?.as_ref().ok().filter(|list| list.has(&self.name))
+    }
+
+    /// Returns this member in a running cluster, by its URLs. Restores on several machines can give all the same id.
+    pub(super) fn find_self<'a>(&self, running: &'a Running) -> Option<&'a Member> {
+        let listed_urls = self.new_cluster.as_ref().map_or(&[][..], |new| &new.own.peer_urls);
+        let is_own = |url: &String| self.peer_urls.contains(url) || listed_urls.contains(url);
+        running.members.iter().find(|member| member.peer_urls.iter().any(is_own))
+    }
+
+    /// Returns the listed peers whose leader would matter, but who do not report it. Only a members file makes them.
+    pub fn unknown_leaders(&self) -> impl Iterator<Item = &Listed> {
+        let may_begin = !matches!(self.files, Files::Unusable(..));
+        self.others.iter().filter(move |peer| {
+            let running = self.answers.report(&peer.peer_urls).and_then(Report::running);
+            may_begin && running.is_some_and(|running| running.id == 0 && self.find_self(running).is_none())
+        })
+    }
+
+    /// Returns whether the cluster of `peer` is known to have a leader.
+    pub(super) fn has_leader(&self, peer: &Listed) -> bool {
+        let running = self.answers.report(&peer.peer_urls).and_then(Report::running);
+        running.is_some_and(|running| running.leader != 0) || self.with_leader.contains(&peer.peer_urls)
     }
 
     /// Explains why there is no [own list](Situation::own_list).
@@ -127,12 +162,14 @@ impl Situation {
         let state = match &self.files {
             Files::Empty => State::Empty,
             Files::Incomplete => State::Incomplete,
+            Files::Restored => State::Unusable { reason: RESTORED.into(), replace: None },
             Files::Unusable(finding, _) => State::Unusable { reason: finding.summary().into(), replace },
         };
         let bootstrap = match (&self.files, &self.new_cluster, &self.blocker) {
             (Files::Unusable(finding, _), _, _) => {
                 Bootstrap::Objects(format!("{}; see its log", finding.summary()))
             }
+            (Files::Restored, _, _) => Bootstrap::Objects(RESTORED.into()),
             (_, None, _) => Bootstrap::Objects(self.explain_list()),
             (_, Some(_), Some(blocker)) => Bootstrap::Objects(blocker.text().into()),
             (Files::Incomplete, Some(_), None) => Bootstrap::Objects("it has a database, but no log".into()),

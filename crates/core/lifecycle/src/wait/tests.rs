@@ -114,11 +114,11 @@ fn expect(situation: &Situation, expected: Expected) {
 #[test]
 fn answer_counts_only_for_the_member_that_gave_it() {
     for (sender, answer, expected) in [
-        ("m2", empty(7), Does(Action::Bootstrap)),
+        ("m2", empty(7), Does(Action::Begin)),
         ("m3", empty(7), Waits("m2 is not ready: m3 answers at its address")),
         ("m3", runs(1, false, true), Waits("m2 is not ready")),
         ("m3", runs(1, true, true), Waits("has run before in the cluster of m3")),
-        ("", runs(1, false, true), Does(Action::Bootstrap)),
+        ("", runs(1, false, true), Does(Action::Begin)),
     ] {
         let mut situation = situation(Files::Empty, &[answer]);
         let Some(Answer::Report(report)) = situation.answers.0.get_mut(&urls(2)) else { panic!("no report") };
@@ -134,13 +134,13 @@ fn cluster_is_bootstrapped_only_if_nobody_knows_of_another() {
         None,
     );
     for (blocker, answers, expected) in [
-        (None, [empty(7), empty(7)], Does(Action::Bootstrap)),
+        (None, [empty(7), empty(7)], Does(Action::Begin)),
         (Some("backup"), [empty(7), empty(7)], Waits("backup")),
         (Some("backup"), [empty(7), silent()], Waits("may be the best copy")),
         (None, [empty(7), silent()], Waits("is not ready")),
         (None, [empty(7), empty(8)], Waits("another initial-cluster")),
         (None, [empty(7), foreign], Waits("member add")),
-        (None, [runs(1, false, true), empty(7)], Does(Action::Bootstrap)),
+        (None, [runs(1, false, true), empty(7)], Does(Action::Begin)),
         (None, [runs(1, false, true), silent()], Waits("is not ready")),
         (Some("backup"), [runs(1, false, true), silent()], Waits("backup")),
         (None, [runs(1, false, false), empty(7)], join(1)),

@@ -30,13 +30,21 @@ impl Waiter {
         if finding == Moved && is_move_stored(situation, history) {
             return Action::AcceptMove;
         }
-        let Some(list) = situation.own_list() else { return Action::Wait(situation.explain_list()) };
 
         let wait = |advice: &str| Action::Wait(format!("{}; {advice}", finding.summary()));
+        let wait_for_volume = || wait("mount it, and the member goes on");
+        let Some(list) = situation.own_list() else {
+            return if finding == Unmounted {
+                wait_for_volume()
+            } else {
+                Action::Wait(situation.explain_list())
+            };
+        };
+
         let is_salvageable =
             matches!(finding, DamagedDatabase | DamagedLog) || finding.may_have_unique_writes();
         match finding {
-            Unmounted => return wait("mount it, and the member goes on"),
+            Unmounted => return wait_for_volume(),
             Moved if situation.updates_peer_urls => {
                 return wait("list its new URLs in the members file, and --update-peer-urls takes effect");
             }

@@ -8,17 +8,17 @@ use std::path::PathBuf;
 use disk::Open;
 use raft::{Index, Loss, MemberId, Term};
 
-use crate::{Condition, DataStatus, Database, LogStatus, Origin};
+use crate::{Bootstrapped, Condition, DataStatus, Database, LogStatus};
 
 /// The only marker beside the database. The others are in the directory above.
 pub(super) const DAMAGED: &str = "db.needs-repair";
 const UNREADABLE: &str = "data.unreadable";
-const FOUNDER: &str = "data.founder";
+const BEGAN_ALONE: &str = "data.founder";
 const BEGAN_EMPTY: &str = "data.began-empty";
 pub(super) const COPY: &str = "data.copied";
 const FALSE_MEMBERS: &str = "data.banned.false-members";
-/// The marker of [`LogStatus::has_conflict`].
-pub const CONFLICT: &str = "data.only-copy";
+/// The marker of [`LogStatus::has_only_copy`].
+pub const ONLY_COPY: &str = "data.only-copy";
 const FORCED: &str = "data.forced";
 // These are followed by hexadecimal numbers.
 const REWOUND: &str = "data.rewound.";
@@ -51,10 +51,10 @@ impl Database {
         let has = |wanted: &str| names.iter().any(|name| name == wanted);
         let highest = |prefix| numbers(&names, prefix).map(|[number]| number).max();
 
-        let origin = match (has(FOUNDER), has(BEGAN_EMPTY)) {
-            (true, _) => Origin::Founder,
-            (false, true) => Origin::Cofounder,
-            (false, false) => Origin::Other,
+        let bootstrapped = match (has(BEGAN_ALONE), has(BEGAN_EMPTY)) {
+            (true, _) => Bootstrapped::Alone,
+            (false, true) => Bootstrapped::WithOthers,
+            (false, false) => Bootstrapped::No,
         };
         let loss = numbers(&names, LOSS).max().map(|[term, leader, index]| Loss {
             term: Term(term),
@@ -65,10 +65,10 @@ impl Database {
         let data_status = DataStatus {
             condition: Condition::of(self.is_marked(), has(UNREADABLE)),
             log_status: LogStatus {
-                origin,
+                bootstrapped,
                 loss,
                 has_false_members: has(FALSE_MEMBERS),
-                has_conflict: has(CONFLICT),
+                has_only_copy: has(ONLY_COPY),
                 is_forced: has(FORCED),
                 rewound_s: highest(REWOUND),
             },
@@ -81,7 +81,7 @@ impl Database {
 
         // A crash can leave the old and the new name.
         let is_marker = |name: &&String| {
-            [UNREADABLE, FOUNDER, BEGAN_EMPTY, COPY, CONFLICT, FORCED].contains(&name.as_str())
+            [UNREADABLE, BEGAN_ALONE, BEGAN_EMPTY, COPY, ONLY_COPY, FORCED].contains(&name.as_str())
                 || [HISTORY, GENERATION, DISPUTE, LOSS, BANNED, REWOUND]
                     .iter()
                     .any(|prefix| name.starts_with(prefix))
@@ -111,16 +111,16 @@ impl Database {
 }
 
 fn names_of(data_status: &DataStatus) -> Vec<String> {
-    let LogStatus { origin, loss, has_false_members, has_conflict, is_forced, rewound_s } =
+    let LogStatus { bootstrapped, loss, has_false_members, has_only_copy, is_forced, rewound_s } =
         data_status.log_status;
     let plain = [
         (COPY, data_status.is_copy),
         // The next start builds its index without the missing records, so its answers would be wrong.
         (UNREADABLE, data_status.condition == Condition::Unreadable && !data_status.lacks_records),
-        (FOUNDER, origin == Origin::Founder),
-        (BEGAN_EMPTY, origin != Origin::Other),
+        (BEGAN_ALONE, bootstrapped == Bootstrapped::Alone),
+        (BEGAN_EMPTY, bootstrapped != Bootstrapped::No),
         (FALSE_MEMBERS, has_false_members),
-        (CONFLICT, has_conflict),
+        (ONLY_COPY, has_only_copy),
         (FORCED, is_forced),
     ];
     let mut names =

@@ -1,13 +1,17 @@
 //! Creates the files of a member at its first start, and restores its state from them at later starts.
 //!
-//! A restart first judges the files ([`judge`]), and changes them only if the member may start.
+//! [`first`] creates the files. A [`restart`] first judges them ([`judge`]), and changes them only if the member may
+//! start. [`force`] adds what `--force-new-cluster` does.
 
 mod damage;
+mod error;
 mod etcd_3_5;
+mod first;
 mod force;
 mod judge;
 mod log;
 mod repair;
+mod restart;
 mod restored;
 
 use std::io;
@@ -16,15 +20,14 @@ use std::path::{Path, PathBuf};
 use backend::{Backend, Bucket, schema};
 use raft::{Index, RestoredState};
 use store::{Member, Store};
-use thiserror::Error;
 use wal::Wal;
 
+pub use self::error::DataDirError;
 pub use self::judge::Judged;
 use self::log::{Log, LogFiles};
 pub use self::repair::{CheckedCopy, Repair};
-use crate::files::EncodedSnapshot;
 use crate::mutation::InjectedMutation;
-use crate::{Classify, DataStatus, Database, Finding, Findings, LogStatus, Mutation, Origin, Purpose};
+use crate::{Classify, DataStatus, Database, Finding, Findings, LogStatus, Mutation, Purpose};
 
 /// The ids of a member and of its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,52 +92,6 @@ pub enum StartEvent<'a> {
     DroppingV2Keys,
     /// Release 0.1.3 has refused a txn that a peer may have executed.
     MayLackTxn,
-}
-
-/// The reason why the files of a member cannot be created or used.
-#[derive(Debug, Error)]
-#[allow(missing_docs)]
-pub enum DataDirError {
-    #[error("{0}: {1}")]
-    Disk(String, #[source] io::Error),
-    #[error(transparent)]
-    Wal(#[from] wal::Error),
-    #[error(transparent)]
-    Backend(#[from] backend::Error),
-    #[error(transparent)]
-    Store(#[from] store::Error),
-    #[error("{0}")]
-    Damaged(String),
-    #[error("{0}")]
-    DamagedDatabase(String),
-    #[error("{0}")]
-    DamagedLog(String),
-    /// The log may have entries that were committed without a quorum.
-    #[error("{0}")]
-    FalseMembers(String),
-    /// The first start was interrupted after the log was created and before the first entries were written.
-    #[error(
-        "the log of member {0:x} is empty and --initial-cluster does not name that member: \
-         start with the flags of the first start, or remove the data directory"
-    )]
-    Unseeded(u64),
-    /// `--force-new-cluster` cannot make this member a voter.
-    #[error(
-        "cannot force a new cluster with member {member_id:x}, because {reason}: use the data directory of another \
-         member. If there is none, run '{salvage} --dry-run' to see what these files have"
-    )]
-    CannotForce { member_id: u64, reason: String, salvage: String },
-    #[error(
-        "the files have keys of the v2 API, or recent writes of such keys. Balsa would delete them, and a rollback would \
-         not bring them back: move them to v3 with Go etcd if you need them. Then start with \
-         --v2-deprecation=write-only-drop-data"
-    )]
-    V2Keys,
-    #[error(
-        "entry {0} is a transaction that only an older Go etcd executes: start with the exact release of the Go members, \
-         as in --emulated-version=3.5.16 (docs/switching.md#stricter-permissions)"
-    )]
-    Contested(u64),
 }
 
 type Result<T, E = DataDirError> = std::result::Result<T, E>;
@@ -236,137 +193,6 @@ impl DataDir {
         Wal::exists(self.log.disk.as_ref(), &self.log.dir)
     }
 
-    /// Creates the files of a member that has no WAL. Blocks on disk I/O, and needs the directory of
-    /// [`Database::create_dir`]. With `is_forced`, later starts ignore `--force-new-cluster`.
-    ///
-    /// # Errors
-    /// The files cannot be created, or there is a WAL.
-    pub fn first_start(
-        &self,
-        env: &impl StartEnv,
-        start: FirstStart,
-        is_forced: bool,
-    ) -> Result<StartedMember> {
-        let log_status = LogStatus { is_forced, ..LogStatus::default() };
-        match start {
-            FirstStart::Create(ids, members) => self.create(env, ids, &members, log_status),
-            FirstStart::Join(ids) => self.join(env, ids, log_status),
-        }
-    }
-
-    /// Starts a member of a new cluster. The first entries of its log add `members`.
-    ///
-    /// A database may exist already, after a restore with another `--wal-dir`. Its keys are kept.
-    ///
-    /// # Errors
-    /// Fails if that database has applied more entries than the new log begins with. It then belongs to another log,
-    /// which may contain writes that are missing in the database.
-    fn create(
-        &self,
-        env: &impl StartEnv,
-        ids: Ids,
-        members: &[Member],
-        log_status: LogStatus,
-    ) -> Result<StartedMember> {
-        let mut backend = self.open_without_log(env)?;
-        let applied = consistent_index(&backend)?;
-        if applied > Index(members.len() as u64) {
-            return Err(self.missing_log(applied));
-        }
-        if applied > Index(0) {
-            reset_members_and_index(&mut backend)?;
-        }
-        let origin = match (applied, members) {
-            (Index(0), [_]) => Origin::Founder,
-            (Index(0), _) => Origin::Cofounder,
-            _ => Origin::Other,
-        };
-        let (store, mut log) = self.create_files(env, backend, ids, LogStatus { origin, ..log_status })?;
-        log.seed(members)?;
-        Ok(log.into_started(ids, store))
-    }
-
-    /// Opens the database for a first start. A rescue may have held its lock, and put new files in place meanwhile.
-    fn open_without_log(&self, env: &impl StartEnv) -> Result<Backend> {
-        let backend = env.open_backend(&self.database)?;
-        if self.is_initialized() {
-            let dir = self.log.dir.display();
-            return Err(DataDirError::Damaged(format!(
-                "a log has appeared in {dir} during the start; start the member again"
-            )));
-        }
-        Ok(backend)
-    }
-
-    fn missing_log(&self, applied: Index) -> DataDirError {
-        DataDirError::Damaged(format!(
-            "the database {} contains entries up to index {applied}, but there is no log in {}: mount its volume, or start \
-             with the --wal-dir that contains the log. If it is lost, run '{}', or for the only member \
-             '{} --in-place'",
-            self.database.path().display(),
-            self.log.dir.display(),
-            crate::replace_command(self.database.member_name()),
-            self.salvage_command()
-        ))
-    }
-
-    /// Starts a member that joins a running cluster. Its log and database are empty, because the leader replicates all
-    /// data. The database of an earlier member is renamed and kept.
-    fn join(&self, env: &impl StartEnv, ids: Ids, log_status: LogStatus) -> Result<StartedMember> {
-        let mut backend = self.open_without_log(env)?;
-        let applied = consistent_index(&backend)?;
-        if backend.get(Bucket::Members, format!("{:x}", ids.member).as_bytes())?.is_some() {
-            return Err(self.missing_log(applied));
-        }
-        if applied > Index(0) || backend.range(Bucket::Key, b"", None).next().is_some() {
-            drop(backend);
-            self.rename_database(env)?;
-            backend = env.open_backend(&self.database)?;
-        }
-        let (store, log) = self.create_files(env, backend, ids, log_status)?;
-        Ok(log.into_started(ids, store))
-    }
-
-    /// Starts a member from its existing files. Blocks on disk I/O.
-    ///
-    /// # Errors
-    /// The files cannot be used.
-    pub fn restart(&self, env: &impl StartEnv, options: RestartOptions<'_>) -> Result<StartedMember> {
-        self.finish_restart(env, options, self.begin_restart(env, options)?)
-    }
-
-    /// Makes the checks of [`DataDir::restart`]. The caller can still refuse the start, and leave the files unchanged.
-    ///
-    /// # Errors
-    /// The files cannot be used.
-    pub fn begin_restart(&self, env: &impl StartEnv, options: RestartOptions<'_>) -> Result<Judged> {
-        let options = RestartOptions { force_new_cluster: self.forces(options), ..options };
-        let purpose = if options.force_new_cluster { Purpose::Force } else { Purpose::Serve };
-        for finding in self.admit(purpose)? {
-            env.report(StartEvent::Warning(finding));
-        }
-        self.resume_repair(env)
-            .and_then(|()| self.judge(env, options))
-            .map_err(|error| self.with_advice(error))
-    }
-
-    fn forces(&self, options: RestartOptions<'_>) -> bool {
-        options.force_new_cluster && !self.database.is_forced()
-    }
-
-    /// Starts the member after [`DataDir::begin_restart`].
-    ///
-    /// # Errors
-    /// The files cannot be used.
-    pub fn finish_restart(
-        &self,
-        env: &impl StartEnv,
-        options: RestartOptions<'_>,
-        judged: Judged,
-    ) -> Result<StartedMember> {
-        self.load(env, options, judged).map_err(|error| self.with_advice(error))
-    }
-
     /// Reads the files as [`DataDir::restart`] does, without changing them.
     ///
     /// # Errors
@@ -404,161 +230,10 @@ impl DataDir {
         }
     }
 
-    fn load(
-        &self,
-        env: &impl StartEnv,
-        options: RestartOptions<'_>,
-        judged: Judged,
-    ) -> Result<StartedMember> {
-        let Judged { ids, mut log, store, outdated, had_false_members, has_v2_keys, first_new, .. } = judged;
-        let seed = options.initial_members.filter(|_| log.is_unseeded());
-        if seed.is_some_and(|members| members.iter().all(|member| member.id != ids.member)) {
-            return Err(DataDirError::Unseeded(ids.member));
-        }
-        let mut store = match store {
-            Some(store) => store,
-            None => env.open_store(env.open_backend(&self.database)?, ids)?,
-        };
-        let (applied, last, (snapshot, term)) =
-            (Index(store.consistent_index()), log.last_index(), log.snapshot());
-        // The commit index in the WAL may be outdated, because a change of it alone is not synced.
-        log.hard_state.commit = log.hard_state.commit.max(snapshot).max(applied);
-        let forces = self.forces(options);
-        if forces && seed.is_none() {
-            force::plan(self, &log, &store, ids.member)?;
-        }
-
-        // The member may start, so the files may change from here on.
-        self.database
-            .note_switch(&store, last.max(applied))
-            .map_err(|error| self.database.disk_error(error))?;
-        wal::snap::remove_leftovers(self.database.disk.as_ref(), &self.database.dir)?;
-        if let Some(wal::Remains { file, offset, entries, .. }) = &log.wal.remains {
-            env.report(StartEvent::RepairedLog { path: file, offset: *offset });
-            if *entries > 0 {
-                env.report(StartEvent::DroppedEntries { count: *entries });
-            }
-        }
-        let mut log = self.log.open(log)?;
-        if let Some(applied) = outdated {
-            env.report(StartEvent::AdoptingSnapshot { applied, snapshot });
-            // The next start can no longer tell that Go etcd has written the log.
-            store.emulate_from(first_new);
-            store.commit_at(snapshot.0, term.0)?;
-            drop(store);
-            let adopted = self.database.adopt_received(snapshot);
-            adopted.map_err(|error| self.database.disk_error(error))?;
-            store = env.open_store(env.open_backend(&self.database)?, ids)?;
-        }
-        if applied > last {
-            env.report(StartEvent::AdoptingDatabase { applied, last });
-            self.record_snapshot(&mut log, &store)?;
-        }
-        self.forget_regained_loss(&log)?;
-        if had_false_members {
-            env.report(StartEvent::CorrectedMembers);
-        }
-        if has_v2_keys {
-            env.report(StartEvent::DroppingV2Keys);
-        }
-        if self.database.has_refused_marker().map_err(|error| self.database.disk_error(error))? {
-            env.report(StartEvent::MayLackTxn);
-        }
-        if store.emulate_from(first_new) {
-            store.commit()?;
-        }
-        env.defragment_if_due(store.backend_mut())?;
-        seed.map_or(Ok(()), |members| log.seed(members))?;
-        let origin =
-            crate::OriginFile::new(self.database.disk.clone(), disk::parent(&self.database.dir).into());
-        origin.recover(&mut store, &log.entries, self.log.mutation);
-        if forces {
-            let forced = force::plan(self, &log, &store, ids.member)?;
-            force::write(env, &mut log, forced)?;
-            // The operator has chosen this database.
-            let log_status = LogStatus {
-                is_forced: true,
-                rewound_s: Some(LogStatus::JUST_REWOUND),
-                ..LogStatus::default()
-            };
-            self.reset_status(log_status)?;
-        } else {
-            self.note_start(env, &log, options.force_new_cluster)?;
-        }
-        Ok(log.into_started(ids, store))
-    }
-
-    /// Stores what a start that is not forced shows: a restore, or that `--force-new-cluster` was removed.
-    fn note_start(&self, env: &impl StartEnv, log: &Log, has_force_flag: bool) -> Result<()> {
-        if has_force_flag {
-            env.report(StartEvent::IgnoringForce);
-        }
-        let (snapshot, snapshot_term) = log.snapshot();
-        let last_term = log.entries.last().map_or(snapshot_term, |entry| entry.term);
-        self.update_log_status(|log_status| {
-            log_status.is_forced = has_force_flag;
-            if log_status.is_just_restored(snapshot, last_term) {
-                log_status.rewound_s = Some(LogStatus::JUST_REWOUND);
-            }
-        })
-    }
-
-    fn update_log_status(&self, change: impl FnOnce(&mut LogStatus)) -> Result<()> {
-        self.database.update_log_status(change).map_err(|error| self.database.disk_error(error))
-    }
-
-    /// Go etcd may have caught up on these files, or may have been forced. It leaves the marker.
-    fn forget_regained_loss(&self, log: &Log) -> Result<()> {
-        let committed = log.entries.iter().rfind(|entry| entry.index <= log.hard_state.commit);
-        let term = committed.map_or(log.snapshot().1, |entry| entry.term);
-        let is_regained = |loss: &mut raft::Loss| !loss.leader.is_none() && loss.term < term;
-        if self.database.stored_findings().is_ok_and(|findings| findings.contains(&Finding::LostEntries)) {
-            self.update_log_status(|log_status| _ = log_status.loss.take_if(is_regained))?;
-        }
-        Ok(())
-    }
-
-    /// Continues the log after the state of the store, as after a snapshot from the leader.
-    fn record_snapshot(&self, log: &mut Log, store: &Store) -> Result<()> {
-        let record = EncodedSnapshot::new(repair::snapshot_of(store))
-            .save(self.database.disk.as_ref(), &self.database.dir)?;
-        log.wal.save_snapshot(&record)?;
-        log.snapshots.push(record);
-        log.entries.clear();
-        Ok(())
-    }
-
-    /// Writes the database, then creates the WAL, whose existence marks the member as initialized.
-    fn create_files(
-        &self,
-        env: &impl StartEnv,
-        backend: Backend,
-        ids: Ids,
-        log_status: LogStatus,
-    ) -> Result<(Store, Log)> {
-        // Until the database is locked, another process may still be writing temporary files.
-        wal::snap::remove_leftovers(self.database.disk.as_ref(), &self.database.dir)?;
-        let mut store = env.open_store(backend, ids)?;
-        store.emulate_from(0);
-        store.commit()?;
-        env.defragment_if_due(store.backend_mut())?;
-        self.reset_status(log_status)?;
-        Ok((store, self.log.create(ids)?))
-    }
-
     fn reset_status(&self, log_status: LogStatus) -> Result<()> {
         let new = DataStatus { log_status, ..DataStatus::default() };
         let forgotten = self.database.update_status(|data_status| *data_status = new);
         forgotten.map_err(|error| self.database.disk_error(error))
-    }
-
-    fn rename_database(&self, env: &impl StartEnv) -> Result<()> {
-        let Database { disk, dir, .. } = &self.database;
-        let from = self.database.path();
-        let to = from.with_extension("replaced");
-        env.report(StartEvent::RenamingDatabase { from: &from, to: &to });
-        let renamed = disk.rename(&from, &to).and_then(|()| disk.sync_dir(dir));
-        renamed.map_err(|error| DataDirError::Disk(format!("cannot rename {}", from.display()), error))
     }
 }
 
@@ -567,17 +242,6 @@ fn consistent_index(backend: &Backend) -> Result<Index> {
     let stored = backend.get(Bucket::Meta, schema::meta::CONSISTENT_INDEX)?;
     let index = stored.and_then(|v| <[u8; 8]>::try_from(&v[..]).ok()).map_or(0, u64::from_be_bytes);
     Ok(Index(index))
-}
-
-/// Removes the members and the consistent index, because a new log starts at index 1 and adds the members again.
-fn reset_members_and_index(backend: &mut Backend) -> Result<()> {
-    for bucket in [Bucket::Members, Bucket::MembersRemoved] {
-        let keys: Vec<_> =
-            backend.range(bucket, b"", None).map(|record| Ok(record?.0)).collect::<Result<_>>()?;
-        keys.iter().for_each(|key| backend.delete(bucket, key));
-    }
-    backend.delete(Bucket::Meta, schema::meta::CONSISTENT_INDEX);
-    Ok(())
 }
 
 #[cfg(test)]

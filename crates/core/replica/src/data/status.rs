@@ -58,29 +58,29 @@ impl From<Condition> for ConditionFlags {
     }
 }
 
-/// How a member has begun.
+/// Whether a member has bootstrapped its cluster without data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Origin {
+pub enum Bootstrapped {
     /// It has joined, a person has chosen its data, or Go etcd has created it.
     #[default]
-    Other,
-    /// Alone and without data. A first member that has lost its disk does the same.
-    Founder,
-    /// Without data, together with others.
-    Cofounder,
+    No,
+    /// As the only member. A first member that has lost its disk does the same.
+    Alone,
+    /// Together with others.
+    WithOthers,
 }
 
 /// What is known about the log of a member. A copy of another database changes nothing of it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogStatus {
-    /// How the log has begun.
-    pub origin: Origin,
+    /// Whether the log has begun with a bootstrap.
+    pub bootstrapped: Bootstrapped,
     /// The acknowledged entries that it lacks.
     pub loss: Option<Loss>,
     /// See [`Finding::of_learners`].
     pub has_false_members: bool,
     /// See [`Finding::OnlyCopy`]. It ends when the log is continued by a leader.
-    pub has_conflict: bool,
+    pub has_only_copy: bool,
     /// Whether each start since the last one that has obeyed `--force-new-cluster` has had that flag too.
     pub is_forced: bool,
     /// The Unix time at which the cluster began to serve after a restore, a recovery, a salvage or a forced start.
@@ -92,9 +92,9 @@ impl LogStatus {
     pub const JUST_REWOUND: u64 = 0;
 
     /// Returns whether a log with this snapshot and last term has nothing but a restore. The first election has the term
-    /// 2, and only a restore or a founder takes a snapshot before it.
+    /// 2, and only a restore or a bootstrap takes a snapshot before it.
     pub(crate) fn is_just_restored(&self, snapshot: Index, last_term: Term) -> bool {
-        self.origin == Origin::Other && snapshot > Index(0) && last_term == Term(1)
+        self.bootstrapped == Bootstrapped::No && snapshot > Index(0) && last_term == Term(1)
     }
 }
 
@@ -148,7 +148,7 @@ impl DataStatus {
             (Finding::Disputed, self.is_disputed()),
             (Finding::LostEntries, self.log_status.loss.is_some()),
             (Finding::FalseMembers, self.log_status.has_false_members),
-            (Finding::OnlyCopy, self.log_status.has_conflict),
+            (Finding::OnlyCopy, self.log_status.has_only_copy),
         ];
         all.into_iter().filter_map(|(finding, holds)| holds.then_some(finding)).collect()
     }
@@ -185,7 +185,7 @@ impl DataStatus {
     /// Returns why a snapshot of `sender` must not replace the database, which may be the last good copy. An ally does not
     /// have the data of an opponent, and [sends](DataStatus::sends_snapshot) only to regain a quorum.
     pub fn admit_snapshot(&self, sender: u64) -> Result<(), Finding> {
-        if self.log_status.has_conflict {
+        if self.log_status.has_only_copy {
             return Err(Finding::OnlyCopy);
         }
         if self.is_disputed() && !self.is_outvoted && !self.allies.contains(&sender) {
@@ -274,7 +274,8 @@ impl Database {
     /// Returns the state from which the member has begun its cluster, if that is known. See [`wal::origin`].
     pub fn origin(&self, wal_dir: &Path) -> Option<String> {
         let began_empty = || {
-            self.read_markers().is_ok_and(|(data_status, _)| data_status.log_status.origin != Origin::Other)
+            self.read_markers()
+                .is_ok_and(|(data_status, _)| data_status.log_status.bootstrapped != Bootstrapped::No)
         };
         wal::origin::read(&*self.disk, wal_dir).or_else(|| began_empty().then(|| wal::origin::EMPTY.into()))
     }

@@ -5,7 +5,7 @@
 
 use store::{Member, Members};
 
-use crate::Origin;
+use crate::Bootstrapped;
 
 /// What is wrong with the data of a member. Errors carry it from where it is found to where it is decided.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -183,7 +183,7 @@ impl Finding {
         other: &OtherCluster,
         caller: u64,
         own: &Members,
-        origin: Origin,
+        bootstrapped: Bootstrapped,
         has_data: bool,
     ) -> Option<Finding> {
         let is_unknown =
@@ -191,7 +191,8 @@ impl Finding {
         if other.has_same_id && !is_unknown {
             return None;
         }
-        let is_alone = origin == Origin::Founder && own.voters().count() == 1 && own.removed.is_empty();
+        let is_alone =
+            bootstrapped == Bootstrapped::Alone && own.voters().count() == 1 && own.removed.is_empty();
         if !other.has_leader {
             // It may be a forgotten member, or lack a quorum because this one has lost its data.
             return (is_alone && other.has_same_id).then_some(Finding::Conflict);

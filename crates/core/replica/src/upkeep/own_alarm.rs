@@ -77,15 +77,15 @@ impl ReadSet for OwnAlarm {
 
 /// The file that keeps an [`OwnAlarm`] for the next start. If it is missing or outdated, the alarm stays.
 #[derive(Clone)]
-pub struct OriginFile {
+pub struct OwnAlarmFile {
     disk: Arc<dyn Disk>,
     path: PathBuf,
 }
 
-impl OriginFile {
+impl OwnAlarmFile {
     /// Describes the file in the directory `member`. Does not access the disk.
-    pub fn new(disk: Arc<dyn Disk>, dir: PathBuf) -> OriginFile {
-        OriginFile { disk, path: dir.join("nospace.quota") }
+    pub fn new(disk: Arc<dyn Disk>, dir: PathBuf) -> OwnAlarmFile {
+        OwnAlarmFile { disk, path: dir.join("nospace.quota") }
     }
 
     /// Writes the file durably, or removes it.

@@ -136,6 +136,8 @@ impl World {
         if self.running_members().iter().any(|id| members.removed.contains(id)) {
             return Ok(());
         }
+        self.check_new_beginnings(leader)?;
+
         let followers =
             self.running_members().into_iter().filter(|id| *id != leader && members.list.contains_key(id));
         let mut victims = Vec::new();
@@ -158,19 +160,13 @@ impl World {
             }
             if own.voters().eq([id]) {
                 // It would elect itself, and the ledger knows only one cluster.
-                let origin = boot::database(&disk).load_status()?.log_status.origin;
+                let bootstrapped = boot::database(&disk).load_status()?.log_status.bootstrapped;
                 let other = OtherCluster {
                     has_same_id: true,
                     has_leader: true,
                     members: members.list.values().cloned().collect(),
                 };
-                let store::Member { name, peer_urls, .. } = &members.list[&id];
-                if lifecycle::wait::admit_first_member(name, peer_urls, [other.members.clone()].into_iter())
-                    .is_ok()
-                {
-                    return Err(format!("member {id} bootstraps its cluster again").into());
-                }
-                let finding = Finding::of_other_cluster(&other, leader, &own, origin, true);
+                let finding = Finding::of_other_cluster(&other, leader, &own, bootstrapped, true);
                 if own.list.len() == 1 && own.removed.is_empty() && finding != Some(Finding::SecondCluster) {
                     return Err(format!("member {id} becomes a second cluster").into());
                 }

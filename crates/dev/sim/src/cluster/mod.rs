@@ -3,6 +3,7 @@
 
 mod ailments;
 mod backup;
+mod beginnings;
 mod betrayal;
 mod bucket;
 mod clients;

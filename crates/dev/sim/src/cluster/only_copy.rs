@@ -96,8 +96,8 @@ impl Follower {
         self.consensus.take_output();
         while let Some(work) = self.consensus.next_work() {
             match work {
-                Work::Conflict(has_conflict) => {
-                    self.database.update_log_status(|log_status| log_status.has_conflict = has_conflict)?;
+                Work::OnlyCopy(has_only_copy) => {
+                    self.database.update_log_status(|log_status| log_status.has_only_copy = has_only_copy)?;
                 }
                 Work::Contradicted(finding) => self.contradiction = Some(finding),
                 _ => {}

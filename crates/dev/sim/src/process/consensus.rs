@@ -157,10 +157,10 @@ impl Process {
                         self.applier.database().update_log_status(|log_status| log_status.loss = loss);
                     stored.map_err(|error| Halt::Exited(error.to_string()))?;
                 }
-                Work::Conflict(has_conflict) => {
+                Work::OnlyCopy(has_only_copy) => {
                     let database = self.applier.database();
                     let stored =
-                        database.update_log_status(|log_status| log_status.has_conflict = has_conflict);
+                        database.update_log_status(|log_status| log_status.has_only_copy = has_only_copy);
                     stored.map_err(|error| Halt::Exited(error.to_string()))?;
                 }
                 Work::CheckLink(peer) => self.out.push(Outgoing::LinkCheck(peer.0)),

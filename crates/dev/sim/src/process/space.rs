@@ -6,7 +6,7 @@ use disk::Disk;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use replica::{
-    ApplyJob, ControlJob, HistoryKeeper, HistoryState, OriginFile, OwnAlarm, SpaceAction, SpaceKeeper,
+    ApplyJob, ControlJob, HistoryKeeper, HistoryState, OwnAlarm, OwnAlarmFile, SpaceAction, SpaceKeeper,
     SpaceLimits, SpaceState, Turn,
 };
 use store::alarm::QUOTA_USER;
@@ -34,7 +34,7 @@ pub(crate) struct Space {
     history: HistoryKeeper,
     /// Set while the other members must wait for an automatic defragmentation.
     pub turn_since_ms: Option<u64>,
-    /// Content of the [`OriginFile`].
+    /// Content of the [`OwnAlarmFile`].
     saved: Option<OwnAlarm>,
 }
 
@@ -84,18 +84,19 @@ impl Process {
         Ok(())
     }
 
-    /// Returns whether the [`OriginFile`] claims an alarm that is no longer the member's own.
+    /// Returns whether the [`OwnAlarmFile`] claims an alarm that is no longer the member's own.
     pub fn has_outdated_origin(&self) -> bool {
         self.space.saved.is_some() && !self.store().reader().owns_nospace()
     }
 
-    /// Updates the [`OriginFile`]. Only a power loss ends the process.
+    /// Updates the [`OwnAlarmFile`]. Only a power loss ends the process.
     pub fn record_origin(&mut self) -> Result<(), Halt> {
         let alarm = OwnAlarm::of(&self.store().reader(), self.id());
         if alarm == self.space.saved || alarm.is_some_and(|alarm| !self.is_synced(alarm.index)) {
             return Ok(());
         }
-        match OriginFile::new(Arc::new(self.disk.clone()), disk::parent(SNAP_DIR.as_ref()).into()).save(alarm)
+        match OwnAlarmFile::new(Arc::new(self.disk.clone()), disk::parent(SNAP_DIR.as_ref()).into())
+            .save(alarm)
         {
             Ok(()) => self.space.saved = alarm,
             Err(error) if self.disk.has_lost_power() => {

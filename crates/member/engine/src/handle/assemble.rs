@@ -23,7 +23,7 @@ use super::{Engine, ReadRounds};
 use crate::applied::{AppliedState, Leadership};
 use crate::end::Failure;
 use crate::host::Host;
-use crate::opened::{LaunchError, RestoredMember};
+use crate::opened::{LaunchError, OpenedMember};
 use crate::peer::client::Dialer;
 use crate::peer::identity::Identity;
 use crate::peer::{Dependencies, FailureDetector, Peers, snapshot};
@@ -129,8 +129,8 @@ impl Threads {
 }
 
 /// Creates the handle that request handlers and tasks share, and starts the threads of the stages.
-pub fn assemble(parts: Parts, restored: RestoredMember) -> Result<(Arc<Engine>, Threads), LaunchError> {
-    let RestoredMember { member_id, cluster_id, wal: log_file, store, initial_ticks, .. } = restored;
+pub fn assemble(parts: Parts, restored: OpenedMember) -> Result<(Arc<Engine>, Threads), LaunchError> {
+    let OpenedMember { member_id, cluster_id, wal: log_file, store, initial_ticks, .. } = restored;
     let (applied, snapshot_index) = (restored.restored.applied, restored.restored.snapshot_index);
     let mut files = snapshot_files(&parts, snapshot_index);
     files.store = Some(store.reader());

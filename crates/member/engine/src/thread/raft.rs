@@ -372,8 +372,8 @@ impl Raft {
                     self.leadership.expect_leader_within(2 * self.election_timeout);
                 }
                 Work::Contradicted(finding) => self.failure.contradict(finding),
-                Work::Conflict(has_conflict) => {
-                    self.failure.record(|log_status| log_status.has_conflict = has_conflict)
+                Work::OnlyCopy(has_only_copy) => {
+                    self.failure.record(|log_status| log_status.has_only_copy = has_only_copy)
                 }
                 Work::Loss(loss) => self.failure.record(|log_status| log_status.loss = loss),
                 Work::CheckLink(peer) => self.outbox.check_link(peer, self.election_timeout),

@@ -7,7 +7,7 @@ use engine::Engine;
 use engine::peer::{identity, rpc_client};
 use futures_util::future::join_all;
 use logging as log;
-use replica::{Finding, Origin, OtherCluster, Purpose, Reaction};
+use replica::{Bootstrapped, Finding, OtherCluster, Purpose, Reaction};
 use tokio::time::sleep;
 
 use super::Integrity;
@@ -29,7 +29,7 @@ pub async fn watch(integrity: &Integrity) -> Finding {
 /// Fails while the cluster to which the last run has yielded has a leader, and lists this member.
 pub async fn ask_last_cluster(engine: &Engine) -> Result<(), String> {
     let Ok(urls) = engine.database().other_cluster_urls() else { return Ok(()) };
-    if engine.database().data_status().log_status.origin == Origin::Founder {
+    if engine.database().data_status().log_status.bootstrapped == Bootstrapped::Alone {
         let answers = join_all(urls.chunks(1).map(|url| cluster_at(engine, url))).await;
         if answers.iter().flatten().any(|other| other.has_leader) {
             return Err(Finding::SecondCluster.explain(engine.database().member_name()));
@@ -76,9 +76,12 @@ async fn watch_unknown_peers(integrity: &Integrity) -> Finding {
 async fn judge(engine: &Engine, caller: u64, urls: &[String]) -> Option<(Finding, OtherCluster)> {
     let other = cluster_at(engine, urls).await?;
     engine.linearize().await.ok()?;
-    let origin = engine.database().data_status().log_status.origin;
+    let bootstrapped = engine.database().data_status().log_status.bootstrapped;
     let has_data = engine.store().kv().current_revision() > 1;
-    Some((Finding::of_other_cluster(&other, caller, &engine.store().members(), origin, has_data)?, other))
+    Some((
+        Finding::of_other_cluster(&other, caller, &engine.store().members(), bootstrapped, has_data)?,
+        other,
+    ))
 }
 
 /// Returns the cluster at `urls`, if it lists this member.

@@ -15,7 +15,7 @@ use engine::{Engine, status};
 use futures_util::future::{BoxFuture, join_all};
 use logging as log;
 use parking_lot::Mutex;
-use replica::{OriginFile, OwnAlarm, SpaceAction, SpaceKeeper, SpaceLimits, SpaceState, Turn};
+use replica::{OwnAlarm, OwnAlarmFile, SpaceAction, SpaceKeeper, SpaceLimits, SpaceState, Turn};
 use tokio::task::JoinSet;
 
 use crate::sender::serve_member;
@@ -74,7 +74,7 @@ impl Feature for Space {
 
     fn finish(&self) {
         let engine = &self.engine;
-        origin_file(engine).save(OwnAlarm::of(engine.store(), engine.id())).unwrap_or_else(log_unsaved);
+        own_alarm_file(engine).save(OwnAlarm::of(engine.store(), engine.id())).unwrap_or_else(log_unsaved);
     }
 
     fn route<'a>(&'a self, request: &'a http::request::Parts) -> Route<'a> {
@@ -131,7 +131,7 @@ async fn ask_turns(engine: &Engine) -> Vec<(u64, Turn)> {
     others.iter().map(|other| other.id).zip(turns).collect()
 }
 
-/// Keeps the [`OriginFile`] current, also without `--auto-defrag`, which the next start may have.
+/// Keeps the [`OwnAlarmFile`] current, also without `--auto-defrag`, which the next start may have.
 async fn record_origin(engine: &Arc<Engine>) {
     let (mut saved, mut has_failed) = (None, false);
     loop {
@@ -140,7 +140,7 @@ async fn record_origin(engine: &Arc<Engine>) {
             continue;
         }
         if std::mem::replace(&mut saved, alarm) != alarm || has_failed {
-            let file = origin_file(engine);
+            let file = own_alarm_file(engine);
             let Some(result) = engine.background().run(move || file.save(alarm)).await else { return };
             if !std::mem::replace(&mut has_failed, result.is_err()) {
                 result.unwrap_or_else(log_unsaved);
@@ -150,8 +150,8 @@ async fn record_origin(engine: &Arc<Engine>) {
     }
 }
 
-fn origin_file(engine: &Engine) -> OriginFile {
-    OriginFile::new(engine.disk().clone(), engine.config().member_dir())
+fn own_alarm_file(engine: &Engine) -> OwnAlarmFile {
+    OwnAlarmFile::new(engine.disk().clone(), engine.config().member_dir())
 }
 
 fn log_unsaved(error: std::io::Error) {

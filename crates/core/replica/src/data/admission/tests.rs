@@ -3,7 +3,7 @@
 use raft::{ConfChange, ConfChangeKind, ConfState, EntryKind, Index};
 
 use super::*;
-use crate::{Finding, Origin, OtherCluster};
+use crate::{Bootstrapped, Finding, OtherCluster};
 
 fn members(voters: &[u64], learners: &[u64]) -> Members {
     let member = |&id: &u64| {
@@ -107,25 +107,26 @@ fn changed_limit_of_learners_does_not_change_the_past() {
 fn lists_of_others_ban_a_member_only_with_proof() {
     let list = |voters, learners| Vec::from_iter(members(voters, learners).list.into_values());
     let (alone, all) = (members(&[1], &[]), list(&[1, 2, 3], &[]));
-    let judge = |has_same_id, own: &Members, origin, has_data| {
+    let judge = |has_same_id, own: &Members, bootstrapped, has_data| {
         Finding::of_other_cluster(
             &OtherCluster { has_same_id, has_leader: true, members: all.clone() },
             2,
             own,
-            origin,
+            bootstrapped,
             has_data,
         )
     };
     let leaderless = OtherCluster { has_same_id: true, has_leader: false, members: all.clone() };
-    for (origin, expected) in [(Origin::Founder, Some(Finding::Conflict)), (Origin::Other, None)] {
-        assert_eq!(Finding::of_other_cluster(&leaderless, 2, &alone, origin, false), expected);
+    for (bootstrapped, expected) in [(Bootstrapped::Alone, Some(Finding::Conflict)), (Bootstrapped::No, None)]
+    {
+        assert_eq!(Finding::of_other_cluster(&leaderless, 2, &alone, bootstrapped, false), expected);
     }
-    assert_eq!(judge(true, &alone, Origin::Founder, true), Some(Finding::SecondCluster));
-    assert_eq!(judge(false, &alone, Origin::Founder, false), Some(Finding::SecondCluster));
-    assert_eq!(judge(false, &alone, Origin::Founder, true), Some(Finding::Conflict));
-    assert_eq!(judge(true, &alone, Origin::Other, false), Some(Finding::Conflict));
-    assert_eq!(judge(true, &members(&[1, 4], &[]), Origin::Founder, true), Some(Finding::Conflict));
-    assert_eq!(judge(true, &members(&[1], &[2]), Origin::Founder, false), None);
+    assert_eq!(judge(true, &alone, Bootstrapped::Alone, true), Some(Finding::SecondCluster));
+    assert_eq!(judge(false, &alone, Bootstrapped::Alone, false), Some(Finding::SecondCluster));
+    assert_eq!(judge(false, &alone, Bootstrapped::Alone, true), Some(Finding::Conflict));
+    assert_eq!(judge(true, &alone, Bootstrapped::No, false), Some(Finding::Conflict));
+    assert_eq!(judge(true, &members(&[1, 4], &[]), Bootstrapped::Alone, true), Some(Finding::Conflict));
+    assert_eq!(judge(true, &members(&[1], &[2]), Bootstrapped::Alone, false), None);
     assert_eq!(Finding::of_learners(&members(&[1, 2], &[3]), &[all.clone(), all.clone()]), None);
     let own = members(&[1], &[2, 3]);
     assert_eq!(Finding::of_learners(&own, &[all.clone(), all.clone()]), Some(Finding::FalseMembers));

@@ -9,10 +9,80 @@ use raft::{ConfChange, ConfChangeKind, Entry, EntryKind, Index, MemberId, Term};
 use store::{ApplyError, ConfChangeContext, Member, Members, Store};
 use wal::codec;
 
-use super::{DataDirError, Log, Result, StartEnv, StartEvent};
+use super::{DataDir, DataDirError, Log, Result, StartEnv, StartEvent};
+use crate::LogStatus;
 
 /// Peer URL of a member whose log does not contain its own addition yet, as in etcd.
 const DEFAULT_PEER_URL: &str = "http://localhost:2380";
+
+/// What `--force-new-cluster` does at a start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Force {
+    /// The flag is not set.
+    NotAsked,
+    /// It removes the other members, because the previous start has not had the flag.
+    First,
+    /// It acts again, because the quorum needs a voter that was added since, and has never started.
+    AfterFailedJoin,
+    /// It was forgotten in the settings. To obey it would remove the members that have joined since.
+    Ignored,
+}
+
+impl Force {
+    pub fn decide<W>(has_flag: bool, dir: &DataDir, log: &Log<W>, store: &Store, member_id: u64) -> Force {
+        if !has_flag {
+            Force::NotAsked
+        } else if !dir.database.is_forced() {
+            Force::First
+        } else if has_join_failed(log, store, member_id) {
+            Force::AfterFailedJoin
+        } else {
+            Force::Ignored
+        }
+    }
+
+    pub fn acts(self) -> bool {
+        matches!(self, Force::First | Force::AfterFailedJoin)
+    }
+}
+
+/// Returns whether this member has served, and the only other voter has not. Two voters commit nothing without each
+/// other, so this log is complete. Two other voters could serve without this member, which would not know.
+fn has_join_failed<W>(log: &Log<W>, store: &Store, member_id: u64) -> bool {
+    let (members, _) = keep_member(log, store, member_id);
+    let voters = Vec::from_iter(members.voters());
+    // A member publishes its client URLs before it serves. That entry may not be applied yet.
+    let has_published = |id: u64| {
+        members.list.get(&id).is_some_and(|member| !member.client_urls.is_empty())
+            || log.entries.iter().any(|entry| store::published_member(&entry.data) == Some(id))
+    };
+    voters.len() == 2
+        && voters.contains(&member_id)
+        && voters.iter().all(|id| has_published(*id) == (*id == member_id))
+}
+
+impl DataDir {
+    /// Makes this member the only one, and records that the flag has had its effect.
+    pub(super) fn force(
+        &self,
+        env: &impl StartEnv,
+        force: Force,
+        log: &mut Log,
+        store: &Store,
+        member_id: u64,
+    ) -> Result<()> {
+        let forced = plan(self, log, store, member_id)?;
+        write(env, log, forced)?;
+        if force == Force::AfterFailedJoin {
+            // No write is lost, and the operator has not chosen between databases.
+            return Ok(());
+        }
+
+        // The operator has chosen this database, whatever was known against it.
+        let rewound_s = Some(LogStatus::JUST_REWOUND);
+        self.reset_status(LogStatus { is_forced: true, rewound_s, ..LogStatus::default() })
+    }
+}
 
 /// Returns the members after the whole log, and the uncommitted entries from the first one that would remove this member.
 /// Such a removal is replaced by an empty entry.
@@ -40,12 +110,7 @@ fn keep_member<W>(log: &Log<W>, store: &Store, member_id: u64) -> (Members, Vec<
 ///
 /// # Errors
 /// The store would refuse one of these entries, or the log has the record of an uncommitted snapshot.
-pub(super) fn plan<W>(
-    dir: &super::DataDir,
-    log: &Log<W>,
-    store: &Store,
-    member_id: u64,
-) -> Result<Vec<Entry>> {
+pub(super) fn plan<W>(dir: &DataDir, log: &Log<W>, store: &Store, member_id: u64) -> Result<Vec<Entry>> {
     let (database, Log { hard_state, .. }) = (&dir.database, log);
     let refusal =
         |reason: String| DataDirError::CannotForce { member_id, reason, salvage: dir.salvage_command() };
@@ -74,7 +139,7 @@ pub(super) fn plan<W>(
 }
 
 /// Appends the entries of [`plan`], and commits the whole log. The result is durable, so later starts do not need the flag.
-pub(super) fn write(env: &impl StartEnv, log: &mut Log, forced: Vec<Entry>) -> Result<()> {
+fn write(env: &impl StartEnv, log: &mut Log, forced: Vec<Entry>) -> Result<()> {
     let Log { wal, hard_state, entries, .. } = log;
     let count = entries.iter().filter(|entry| entry.index > hard_state.commit).count();
     env.report(StartEvent::CommittingEntries { count });
@@ -216,6 +281,40 @@ mod tests {
         assert_eq!(entry_count(force(&disk)), 4);
         assert_eq!(entry_count(restart(&disk)), 4);
         assert_eq!(entry_count(force(&disk)), 5);
+    }
+
+    fn publication(member_id: u64) -> (EntryKind, bytes::Bytes) {
+        use prost::Message;
+        use proto::membershippb::{Attributes, ClusterMemberAttrSetRequest};
+
+        let attributes = Attributes { name: "m".into(), client_urls: vec!["http://m:2379".into()] };
+        let cluster_member_attr_set =
+            Some(ClusterMemberAttrSetRequest { member_id, member_attributes: Some(attributes) });
+        let request =
+            proto::etcdserverpb::InternalRaftRequest { id: 1, cluster_member_attr_set, ..Default::default() };
+        (EntryKind::Normal, request.encode_to_vec().into())
+    }
+
+    #[test]
+    fn flag_acts_again_only_if_the_only_other_voter_has_never_started() {
+        let addition = |id| (EntryKind::ConfChange, codec::encode_conf_change(&add(member(id))));
+        let cases = [
+            (vec![publication(1), addition(3)], true),
+            (vec![publication(1), addition(3), publication(3)], false),
+            (vec![publication(1), addition(3), addition(4)], false),
+            (vec![publication(1)], false),
+        ];
+        for (nth, (later, acts)) in cases.into_iter().enumerate() {
+            let disk = files(&[add(member(1)), add(member(2))], 2);
+            let StartedMember { mut wal, .. } = force(&disk).unwrap();
+            let entry = |(index, (kind, data))| Entry { term: Term(1), index: Index(index), kind, data };
+            let later = Vec::from_iter((4..).zip(later).map(entry));
+            wal.append(None, &later).unwrap();
+            wal.close().unwrap();
+
+            let added = force(&disk).unwrap().restored.entries.len() - 3 - later.len();
+            assert_eq!(added, usize::from(acts), "case {nth}");
+        }
     }
 
     #[test]

@@ -87,6 +87,12 @@ impl<W> Log<W> {
     pub fn last_index(&self) -> Index {
         self.entries.last().map_or(self.snapshot().0, |entry| entry.index)
     }
+
+    /// Raises the commit index to what the files prove. A change of that index alone is not synced.
+    pub fn raise_commit(&mut self, applied: Index) {
+        self.hard_state.commit = self.hard_state.commit.max(self.snapshot().0).max(applied);
+    }
+
     /// Returns the index and term of the newest snapshot. The database must contain it.
     pub fn snapshot(&self) -> (Index, Term) {
         self.snapshots.last().map(|record| (record.index, record.term)).unwrap_or_default()

@@ -130,7 +130,7 @@ impl World {
         if waiting.waiter.holds_only_copy(&situation) {
             // After a failure, the next round tries again.
             let _ = boot::database(&self.members[&id].disk)
-                .update_log_status(|status| status.has_conflict = true);
+                .update_log_status(|status| status.has_only_copy = true);
         }
         if situation.own_list().is_some() {
             self.trace(id, || format!("the start table says {action:?}"));
@@ -148,7 +148,7 @@ impl World {
         let first = self.members[&1].identity;
         match action {
             Action::Wait(_) => Ok(Phase::Sleeping),
-            Action::Bootstrap if !own.has_data => {
+            Action::Begin if !own.has_data => {
                 let has_met_cluster =
                     situation.answers.running().any(|(_, running)| !running.members.is_empty());
                 if self.new_cluster_id(host) != CLUSTER
