@@ -1,3 +1,5 @@
+//! The rows for a member that would begin a cluster.
+
 use bootstrap::Beginning;
 use membership::{Answer, HOLD_MS, Report, State};
 
