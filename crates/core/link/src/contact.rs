@@ -4,14 +4,12 @@
 //! |---|---|---|
 //! | inactive | a request or a stream fails | one succeeds, or bytes arrive while both streams are open |
 //! | silent | nothing arrives for [`LONG_SILENCE`] | bytes have arrived for as long, or the peer opens a stream |
-//! | down | its host refuses connections | a stream from it is open |
-//! | lost | nothing arrives, and its host completes no handshake | bytes arrive |
 //! | narrow | a large request fails, and a small one does not | a check finds otherwise, however slow the link is |
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::Kind;
+use crate::{Kind, Observation};
 
 /// A peer closes a stream that is silent for its read timeout, and can be heard again before that end has arrived here.
 /// With the interval of keep-alives or of TCP's retransmissions, this silence can reach the shortest read timeout. It is
@@ -43,14 +41,6 @@ impl Problem {
     }
 }
 
-/// What a new stream has shown to be false, because it comes from the process that was suspected.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-#[allow(missing_docs)]
-pub struct Refuted {
-    pub down: bool,
-    pub lost: bool,
-}
-
 /// The incoming half of a [`crate::Link`].
 #[derive(Default)]
 pub struct Contact {
@@ -62,8 +52,6 @@ pub struct Contact {
     doubted_until: Duration,
     /// Changes at each start of the peer. Empty for Go etcd.
     incarnation: String,
-    is_reported_down: bool,
-    is_reported_lost: bool,
     is_narrow: bool,
     round_trips: VecDeque<Duration>,
     /// Time until the last probe succeeded or failed.
@@ -74,14 +62,10 @@ pub struct Contact {
 
 impl Contact {
     /// Records a new stream from the peer.
-    pub fn stream_opened(&mut self, incarnation: &str, now: Duration) -> Refuted {
-        let is_same = self.is_balsa() && self.incarnation == incarnation;
-        let down = std::mem::take(&mut self.is_reported_down) && is_same;
-        let lost = std::mem::take(&mut self.is_reported_lost) && is_same;
+    pub fn stream_opened(&mut self, incarnation: &str, now: Duration) {
         self.incarnation = incarnation.into();
         self.streams += 1;
         self.succeeded(now);
-        Refuted { down, lost }
     }
 
     /// Records the end of a stream from the peer. Returns whether it was the last one.
@@ -96,8 +80,8 @@ impl Contact {
         self.failed();
     }
 
-    /// Records that bytes have arrived on a stream. Returns whether the peer was reported as lost.
-    pub fn hear(&mut self, now: Duration) -> bool {
+    /// Records that bytes have arrived on a stream.
+    pub fn hear(&mut self, now: Duration) {
         if now > self.heard_at + LONG_SILENCE {
             self.doubted_until = now + LONG_SILENCE;
         }
@@ -106,24 +90,16 @@ impl Contact {
         if self.streams == Kind::ALL.len() {
             self.succeeded(now);
         }
-        std::mem::take(&mut self.is_reported_lost)
     }
 
-    /// Returns for how long a peer has been silent whose host may be lost. Without a stream, silence means nothing.
-    pub fn suspect_silence(&self, now: Duration) -> Option<Duration> {
-        (self.streams > 0 && !self.is_reported_lost).then(|| self.silence(now))
-    }
-
-    /// Returns how long to wait for a TCP handshake before the host counts as lost.
-    pub fn handshake_timeout(&self, election_timeout: Duration) -> Duration {
-        let longest = self.round_trips.iter().max().copied().unwrap_or_default();
-        (election_timeout / 10).max(longest * 4)
-    }
-
-    /// Records that the host has completed no handshake since `dialed_at`. Returns false if bytes have arrived meanwhile.
-    pub fn report_lost(&mut self, dialed_at: Duration) -> bool {
-        self.is_reported_lost = self.heard_at < dialed_at;
-        self.is_reported_lost
+    pub(crate) fn observe(&self, now: Duration, reads_streams: bool) -> Observation {
+        Observation {
+            silence: self.silence(now),
+            has_stream: self.streams > 0,
+            reads_streams,
+            incarnation: self.incarnation.clone(),
+            round_trip_max: self.round_trips.iter().max().copied().unwrap_or_default(),
+        }
     }
 
     /// Records that the peer was reached.
@@ -134,12 +110,6 @@ impl Contact {
     /// Records that the peer was not reached.
     pub fn failed(&mut self) {
         self.active_since = None;
-    }
-
-    /// Records that the host of the peer refuses connections. Returns false if a new stream refutes that.
-    pub(crate) fn report_down(&mut self) -> bool {
-        self.is_reported_down = self.streams == 0;
-        self.is_reported_down
     }
 
     /// Records the round trip of a successful probe.
@@ -205,12 +175,11 @@ impl Contact {
     }
 
     pub(crate) fn is_suspect(&self) -> bool {
-        self.active_since.is_none() || self.is_reported_down || self.is_narrow
+        self.active_since.is_none() || self.is_narrow
     }
 
     pub(crate) fn assert_invariants(&self) {
         assert!(self.streams <= Kind::ALL.len());
-        assert!(self.streams == 0 || !self.is_reported_down, "a peer that is heard is not down");
         assert!(self.doubted_until <= self.heard_at + LONG_SILENCE, "doubt outlasts a silence only briefly");
     }
 }
@@ -229,43 +198,5 @@ mod tests {
             contact.hear(now);
             assert_eq!(contact.was_silent(now), expected, "after {second}");
         }
-    }
-
-    #[test]
-    fn only_the_same_process_of_balsa_refutes_that_it_was_down() {
-        for (before, after, expected) in [("1", "1", true), ("1", "2", false), ("", "", false)] {
-            let mut contact = Contact::default();
-            contact.stream_opened(before, Duration::ZERO);
-            assert!(contact.stream_closed() && contact.report_down());
-            assert_eq!(contact.stream_opened(after, Duration::ZERO), Refuted { down: expected, lost: false });
-        }
-    }
-
-    #[test]
-    fn host_is_lost_once_and_only_if_nothing_arrives_during_the_handshake() {
-        let ms = Duration::from_millis;
-        let mut contact = Contact::default();
-        assert_eq!(contact.suspect_silence(ms(300)), None, "without a stream");
-        contact.stream_opened("1", ms(0));
-        contact.hear(ms(310));
-        assert!(!contact.report_lost(ms(300)));
-
-        assert_eq!(contact.suspect_silence(ms(600)), Some(ms(290)));
-        assert!(contact.report_lost(ms(600)));
-        assert_eq!(contact.suspect_silence(ms(900)), None);
-        assert_eq!([contact.hear(ms(900)), contact.hear(ms(901))], [true, false]);
-
-        assert!(contact.report_lost(ms(1200)) && contact.stream_closed());
-        assert_eq!(contact.stream_opened("2", ms(9000)), Refuted::default(), "the machine has restarted");
-    }
-
-    #[test]
-    fn handshake_gets_a_tenth_of_the_election_timeout_or_four_round_trips() {
-        let ms = Duration::from_millis;
-        let mut contact = Contact::default();
-        contact.probed(ms(1));
-        assert_eq!(contact.handshake_timeout(ms(2000)), ms(200));
-        [150, 140].into_iter().for_each(|round_trip| contact.probed(ms(round_trip)));
-        assert_eq!(contact.handshake_timeout(ms(2000)), ms(600));
     }
 }

@@ -12,6 +12,7 @@
 //! A proposal moves between queues, but is never copied, and never returns once the caller has taken it.
 
 mod contact;
+mod detector;
 mod kind;
 mod streams;
 
@@ -20,7 +21,8 @@ use std::time::Duration;
 
 use raft::{Message, MessageKind};
 
-pub use contact::{Contact, LONG_SILENCE, Problem, Refuted};
+pub use contact::{Contact, LONG_SILENCE, Problem};
+pub use detector::{Detector, Evidence, FIRST_PAUSE, Knock, Observation, Review, Suspicion, Watch};
 pub use kind::Kind;
 use streams::{Refused, Streams, is_proposal};
 
@@ -152,10 +154,9 @@ impl<W: Default> Link<W> {
         has_lost
     }
 
-    /// Records that the host of the peer refuses connections. Returns false while streams in either direction refute that:
-    /// a proxy before the peer's listener does not carry those that the peer has opened.
-    pub fn report_down(&mut self) -> bool {
-        !Kind::ALL.into_iter().all(|kind| self.is_attached(kind)) && self.contact.report_down()
+    /// Returns what the [`Detector`] judges the peer by.
+    pub fn observe(&self, now: Duration) -> Observation {
+        self.contact.observe(now, Kind::ALL.into_iter().all(|kind| self.is_attached(kind)))
     }
 
     /// Returns whether the peer has a stream open.
@@ -209,14 +210,16 @@ mod tests {
 
     #[test]
     fn peer_behind_a_stopped_proxy_is_not_down() {
+        let detector = Detector::new(Duration::from_millis(100), Duration::from_secs(1), FIRST_PAUSE);
         let mut link = Link::<()>::default();
         let streams = Kind::ALL.map(|kind| link.attach(kind, true, NOW));
         link.contact.stream_opened("1", NOW);
         link.contact.stream_closed();
         link.contact.stream_failed(Problem::Refused);
-        assert!(!link.report_down());
+        assert!(detector.judge_refusal(NOW, &link.observe(NOW)).is_none());
+
         link.detach(Kind::ALL[0], streams[0]);
-        assert!(link.report_down());
+        assert!(detector.judge_refusal(NOW, &link.observe(NOW)).is_some());
     }
 
     #[test]

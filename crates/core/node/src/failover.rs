@@ -1,5 +1,6 @@
 //! The early election, which does not wait for the election timeout when the leader's process or host is gone
 //! (docs/consensus.md). It only decides when an ordinary pre-vote starts, so false evidence cannot make it unsafe.
+//! The `Detector` of the crate `link` decides that the leader is gone.
 
 use raft::{MemberId, Message, MessageKind, Raft, Term};
 
@@ -7,52 +8,12 @@ use raft::{MemberId, Message, MessageKind, Raft, Term};
 /// before it asks for votes, and a second candidate could split them.
 const YIELDED_TURNS: u32 = 5;
 
-/// Limit on the factor by which repeated false evidence extends [`crate::Config::distrust_ticks`].
-const DISTRUST_FACTOR_MAX: u64 = 24;
-
-/// Why a peer seems to be down. Each kind is trusted on its own.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum Evidence {
-    /// It has closed its streams, and its host refuses connections.
-    RefusedPort,
-    /// It has fallen silent, and its host completes no TCP handshake.
-    SilentHost,
-}
-
-/// Whether one kind of evidence counts. False evidence comes from the network, for example from a proxy that
-/// restarts, so it lowers the trust in evidence about all peers.
-#[derive(Clone, Hash, Default, Debug)]
-pub(crate) struct Trust {
-    /// Whether there was evidence since the last refutation. One piece can be refuted in several ways.
-    has_evidence: bool,
-    refutations: u64,
-    /// Tick from which evidence counts.
-    resumes_at: u64,
-}
-
-impl Trust {
-    /// Records new evidence, and returns whether it counts.
-    pub(crate) fn admit(&mut self, now: u64) -> bool {
-        self.has_evidence = true;
-        now >= self.resumes_at
-    }
-
-    /// Records that the last evidence was false.
-    pub(crate) fn refute(&mut self, now: u64, distrust_ticks: u64) {
-        if std::mem::take(&mut self.has_evidence) {
-            self.refutations += 1;
-            self.resumes_at = now + distrust_ticks * self.refutations.min(DISTRUST_FACTOR_MAX);
-        }
-    }
-}
-
 /// The time from the evidence that the leader is down until the store has applied an entry of its successor.
 #[derive(Clone, Hash, Debug)]
 pub(crate) struct Failover {
     /// The leader that is down, and its term.
     pub(crate) leader: MemberId,
     term: Term,
-    pub(crate) evidence: Evidence,
     /// Number of turns for which this member does not campaign.
     yielded_turns: u32,
 }
@@ -69,21 +30,21 @@ pub(crate) enum Progress {
 
 impl Failover {
     /// Starts a failover if `peer` is the leader of this member.
-    pub(crate) fn start(raft: &mut Raft, peer: MemberId, evidence: Evidence) -> Option<Failover> {
+    pub(crate) fn start(raft: &mut Raft, peer: MemberId) -> Option<Failover> {
         let soft = raft.soft_state();
         // After false evidence, the message filter would not accept a leader again that is not known as a voter.
         if soft.leader != peer || peer == raft.id() || !raft.may_be_voter(peer) {
             return None;
         }
         raft.forget_leader();
-        Some(Failover { leader: peer, term: soft.term, evidence, yielded_turns: 0 })
+        Some(Failover { leader: peer, term: soft.term, yielded_turns: 0 })
     }
 
     /// Returns the failover for evidence that arrives when others have already begun or ended the election.
-    pub(crate) fn join(raft: &Raft, peer: MemberId, evidence: Evidence) -> Option<Failover> {
+    pub(crate) fn join(raft: &Raft, peer: MemberId) -> Option<Failover> {
         let soft = raft.soft_state();
         let term = Term(soft.term.0.checked_sub(1)?);
-        (soft.leader != peer).then_some(Failover { leader: peer, term, evidence, yielded_turns: 0 })
+        (soft.leader != peer).then_some(Failover { leader: peer, term, yielded_turns: 0 })
     }
 
     /// Starts a pre-vote if this member is next. The voters take turns by id, again and again: a voter ignores pre-votes

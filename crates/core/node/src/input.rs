@@ -124,14 +124,10 @@ pub enum Input {
     PeerDown {
         /// The peer.
         peer: MemberId,
-        /// Why it seems so. It may be false.
-        evidence: crate::Evidence,
         /// 0 for new evidence. The caller repeats the input with the next turn [`crate::TURNS_PER_TICK`] times a tick,
         /// for an election timeout.
         turn: u32,
     },
-    /// The process that an [`Input::PeerDown`] was about has turned out to be alive.
-    PeerSurvived(crate::Evidence),
     /// The result of a [`crate::Output::check_link`].
     LinkChecked {
         /// The peer.

@@ -29,7 +29,6 @@ pub mod steering;
 
 pub use compaction::LogBounds;
 pub use contradiction::Contradiction;
-pub use failover::Evidence;
 pub use health::{Ailment, LARGE_BYTES, Rank, Sickness};
 pub use holds::LogHold;
 pub use input::{Input, Precondition, Proposal, ReadSet};
@@ -89,8 +88,6 @@ pub struct Config {
     /// A leader resigns if its WAL makes no progress for this many ticks, or a later [`Stall`] for a multiple of them. It
     /// is at least the election timeout. With 0, no fault of a disk or link moves the leadership.
     pub stall_ticks: u64,
-    /// [`Input::PeerDown`] is ignored for this many ticks after its kind of evidence has first proved false.
-    pub distrust_ticks: u64,
     /// A follower accepts no appends while its committed and unapplied entries are larger than this.
     pub backlog_bytes_max: usize,
     /// Whether this member is an arbiter: it campaigns last, and hands the leadership over as soon as it can.
@@ -141,7 +138,6 @@ impl Config {
             proposal_ticks: 70,
             avoids_sick_members: true,
             stall_ticks: 10,
-            distrust_ticks: 36_000,
             backlog_bytes_max: 256 << 20,
             avoids_leadership: false,
             ahead_bytes_max: 64 << 20,

@@ -13,7 +13,7 @@ use crate::backlog;
 use crate::compaction::Compaction;
 use crate::contradiction::Evidence;
 use crate::election::ElectionTimer;
-use crate::failover::{self, Failover, Progress, Trust};
+use crate::failover::{Failover, Progress};
 use crate::health::{Health, Note, Sickness};
 use crate::inflight::Inflight;
 use crate::leadership::{self, Leadership, Resignation};
@@ -42,10 +42,8 @@ pub struct Node {
     resignation: Option<Resignation>,
     health: Health,
     failover: Option<Failover>,
-    /// By the kind of [`failover::Evidence`].
-    trust: [Trust; 2],
     /// See [`Output::elects_early`].
-    elects_early: Option<failover::Evidence>,
+    elects_early: bool,
     /// Conf change entries passed to the store for which no [`Input::ConfChangeApplied`] has arrived. Raft must not
     /// regard them as applied before that.
     conf_changes: VecDeque<Index>,
@@ -94,8 +92,7 @@ impl Node {
             resignation: None,
             health: Health::new(&config),
             failover: None,
-            trust: Default::default(),
-            elects_early: None,
+            elects_early: false,
             conf_changes: VecDeque::new(),
             applied: raft.applied_index(),
             conf_state: None,
@@ -137,7 +134,7 @@ impl Node {
                 }
             }
             Input::Message(message) => self.receive(message),
-            Input::PeerDown { peer, evidence, turn } => self.peer_down(peer, evidence, turn),
+            Input::PeerDown { peer, turn } => self.peer_down(peer, turn),
             Input::LinkChecked { peer, loses_large } => self.health.link.record(peer, loses_large),
             Input::Receiving { parts } => self.health.received_parts = parts,
             Input::HandOver => {
@@ -145,7 +142,6 @@ impl Node {
                 self.leadership.forget_offers();
                 self.resign();
             }
-            Input::PeerSurvived(evidence) => self.distrust(evidence),
             Input::Suspect { is_suspect } => {
                 self.health.is_suspect = is_suspect;
                 self.compaction.holds.withholds_snapshots = is_suspect;
@@ -278,21 +274,18 @@ impl Node {
         }
     }
 
-    fn distrust(&mut self, evidence: failover::Evidence) {
-        self.trust[evidence as usize].refute(self.now, self.config.distrust_ticks);
-    }
-
-    fn peer_down(&mut self, peer: MemberId, evidence: failover::Evidence, turn: u32) {
+    fn peer_down(&mut self, peer: MemberId, turn: u32) {
         if turn == 0 {
             self.leadership.forget(peer);
         }
         // Without pre-votes, one member with false evidence could depose the leader.
-        if turn == 0 && self.config.pre_vote && self.trust[evidence as usize].admit(self.now) {
-            if let Some(failover) = Failover::start(&mut self.raft, peer, evidence) {
+        if turn == 0 && self.config.pre_vote {
+            if let Some(failover) = Failover::start(&mut self.raft, peer) {
                 self.end_failover();
-                (self.failover, self.elects_early) = (Some(failover), Some(evidence));
+                self.failover = Some(failover);
+                self.elects_early = true;
             } else if self.failover.is_none() {
-                self.failover = Failover::join(&self.raft, peer, evidence);
+                self.failover = Failover::join(&self.raft, peer);
             }
         }
         if let Some(failover) = &mut self.failover {
@@ -313,9 +306,7 @@ impl Node {
         }
         match self.failover.as_ref().map(|failover| failover.progress(&self.raft)) {
             Some(Progress::Complete) => self.end_failover(),
-            Some(Progress::Refuted) => {
-                self.failover.take().into_iter().for_each(|failover| self.distrust(failover.evidence));
-            }
+            Some(Progress::Refuted) => self.failover = None,
             Some(Progress::Pending) | None => {}
         }
         let leads = self.raft.soft_state().role == Role::Leader;

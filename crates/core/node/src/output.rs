@@ -52,8 +52,8 @@ pub struct Output {
     pub reads: Vec<ReadState>,
     /// Failed proposals and reads.
     pub failed: Vec<(u64, ProposalError)>,
-    /// Why this member has given up its leader before the election timeout ([`crate::Input::PeerDown`]).
-    pub elects_early: Option<crate::Evidence>,
+    /// Whether this member has given up its leader before the election timeout ([`crate::Input::PeerDown`]).
+    pub elects_early: bool,
     /// Set if this member must end.
     pub contradiction: Option<crate::Contradiction>,
     /// Set if this member tries to give up its leadership.

@@ -19,7 +19,7 @@ pub enum Work {
     /// needs a quorum. Must take effect before messages are sent.
     LocalReads(Option<Index>),
     /// This member has given up its leader before the election timeout. Call [`crate::Lessor::cover_early_election`].
-    EarlyElection(node::Evidence),
+    EarlyElection,
     /// This leader has committed a change of users, roles or members that it cannot apply yet. Requests must wait for
     /// this index before they are checked. Must take effect before messages are sent.
     AccessChange(Index),
@@ -266,8 +266,8 @@ impl Consensus {
             }));
         }
         let output = &mut self.output;
-        if let Some(evidence) = output.elects_early.take() {
-            return Some(Work::EarlyElection(evidence));
+        if std::mem::take(&mut output.elects_early) {
+            return Some(Work::EarlyElection);
         }
         if let Some(resignation) = output.resignation.take() {
             return Some(Work::Resigning(resignation));

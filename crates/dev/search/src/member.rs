@@ -170,11 +170,7 @@ impl Member {
     fn take_turns(&mut self, peer: Id, turns: std::ops::Range<u32>, effects: &mut Vec<Effect>) {
         let role = self.raft().soft_state().role;
         for turn in turns {
-            self.node.step(Input::PeerDown {
-                peer: MemberId(peer),
-                evidence: node::Evidence::RefusedPort,
-                turn,
-            });
+            self.node.step(Input::PeerDown { peer: MemberId(peer), turn });
             if self.raft().soft_state().role == Role::PreCandidate {
                 return cover(effects, Coverage::EarlyCampaign, role == Role::Follower);
             }

@@ -12,6 +12,7 @@
 //! - *Process:* killed between two steps, stopped gracefully, paused for seconds.
 //! - *Connections:* each message but a snapshot passes the server's [`link::Link`]. Its streams stall, break and are
 //!   opened twice, and their two ends learn of that at different times. Requests that have failed may arrive late.
+//!   A proxy before a member restarts. The server's [`link::Detector`] judges what the links show of the leader.
 //! - *Network:* partitions in one or both directions; links that lose only large messages; lost snapshots. Messages that
 //!   leave a connection are also lost, delayed, reordered and duplicated (except proposals), which Raft must tolerate.
 //! - *Time:* ticks of uneven length, different on every member, and clocks that jump ahead or stand still.

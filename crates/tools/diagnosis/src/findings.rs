@@ -5,6 +5,7 @@ mod alarms;
 mod backup;
 mod damage;
 mod disk;
+mod elections;
 mod faults;
 mod free_space;
 mod gaps;
@@ -100,6 +101,7 @@ pub fn find(report: &Report) -> Vec<Finding> {
         speed::round_trips,
         speed::latency,
         speed::lag,
+        elections::paused,
         machines::open_files,
         machines::clocks,
         presence::not_started,

@@ -32,6 +32,6 @@ impl Node {
     pub fn hash_untimed(&self, state: &mut impl Hasher) {
         self.raft.hash_untimed(state);
         (&self.message_filter, &self.evidence, &self.proposals, &self.reads, &self.compaction).hash(state);
-        (&self.failover, &self.trust, &self.conf_changes, self.applied, self.now, self.stopping).hash(state);
+        (&self.failover, &self.conf_changes, self.applied, self.now, self.stopping).hash(state);
     }
 }

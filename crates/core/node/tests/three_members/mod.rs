@@ -431,7 +431,7 @@ fn conf_change_older_than_a_received_snapshot_does_not_change_membership() {
 }
 
 fn first_is_down(turn: u32) -> [Input; 1] {
-    [Input::PeerDown { peer: MemberId(1), evidence: node::Evidence::RefusedPort, turn }]
+    [Input::PeerDown { peer: MemberId(1), turn }]
 }
 
 fn leaders(cluster: &Cluster) -> [(u64, u64); 2] {
@@ -639,34 +639,6 @@ fn suspect_member_with_the_only_complete_log_wins_and_hands_over() {
     cluster.isolated = Some(1);
     cluster.tick_all(100);
     assert_eq!(leaders(&cluster), [(3, 3); 2]);
-}
-
-#[test]
-fn refuted_evidence_is_ignored_for_a_while() {
-    let mut cluster = Cluster::with_config(|config| Config { distrust_ticks: 50, ..config });
-    cluster.elect(1);
-    let believes = |cluster: &mut Cluster, ticks| {
-        cluster.feed(2, first_is_down(0));
-        let has_given_up = cluster.nodes[&2].status().leader.is_none();
-        cluster.feed(2, [Input::PeerSurvived(node::Evidence::RefusedPort)]);
-        cluster.tick_all(ticks);
-        has_given_up
-    };
-    assert_eq!([49, 99, 150, 0].map(|ticks| believes(&mut cluster, ticks)), [true, false, false, true]);
-}
-
-#[test]
-fn false_silence_is_ignored_afterwards_but_a_refused_port_is_not() {
-    use node::Evidence::{RefusedPort, SilentHost};
-    let mut cluster = Cluster::with_config(|config| config);
-    cluster.elect(1);
-    let believes = |evidence| {
-        cluster.feed(2, [Input::PeerDown { peer: MemberId(1), evidence, turn: 0 }]);
-        let has_given_up = cluster.nodes[&2].status().leader.is_none();
-        cluster.tick_all(5);
-        has_given_up
-    };
-    assert_eq!([SilentHost, SilentHost, RefusedPort].map(believes), [true, false, true]);
 }
 
 #[test]

@@ -14,9 +14,9 @@ impl World {
     pub fn inject_fault(&mut self) -> Result<(), String> {
         let Some(id) = self.random_running_member() else { return Ok(()) };
         if self.rng.once_in(4) {
-            // Together with a pause or a partition, false evidence leads to an election.
-            self.trace(id, || "seems to be down".into());
-            self.report_down(id, self.any_evidence());
+            // That gives false evidence against a leader.
+            let down_ms = self.rng.below(300);
+            self.restart_proxy(id, down_ms);
         }
         if self.rng.once_in(4) {
             return self.inject_ailment(id);
@@ -27,7 +27,6 @@ impl World {
                 self.trace(id, || "--- killed".into());
                 self.summary.other_exits += 1;
                 self.end_process(id);
-                self.report_down(id, self.any_evidence());
             }
             28..=33 => return self.stop(id),
             34..=45 => self.inject_disk_fault(id),

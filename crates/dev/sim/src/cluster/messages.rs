@@ -30,7 +30,7 @@ impl World {
         }
     }
 
-    fn input(&mut self, id: u64, input: Input) {
+    pub fn input(&mut self, id: u64, input: Input) {
         if let Some(process) = self.members.get_mut(&id).and_then(|member| member.process.as_mut()) {
             process.input(input);
         }

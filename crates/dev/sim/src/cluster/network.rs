@@ -1,7 +1,7 @@
 //! Simulated network: loses, delays, reorders and duplicates messages. Links can be cut in one or both directions,
 //! or lose only large messages.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use raft::{Message, MessageKind};
@@ -40,6 +40,8 @@ pub(super) struct Network {
     pub loses_large: BTreeSet<(u64, u64)>,
     /// Links that have stopped losing large messages because they take a slower route.
     rerouted: BTreeSet<(u64, u64)>,
+    /// The times until which the proxies of members are down.
+    refusing: BTreeMap<u64, u64>,
     pub conditions: Conditions,
 }
 
@@ -57,6 +59,7 @@ impl Network {
     pub fn stop_faults(&mut self, now_ms: u64) {
         self.in_flight.iter_mut().for_each(|envelope| envelope.due_ms = envelope.due_ms.min(now_ms));
         self.conditions = Conditions { lose_one_in: 0, duplicate_one_in: 0, delay_ms: 2 };
+        self.refusing.clear();
         self.reconnect();
     }
 
@@ -94,6 +97,15 @@ impl Network {
     pub fn lose_large(&mut self, from: u64, to: u64) {
         self.loses_large.insert((from, to));
         self.rerouted.remove(&(from, to));
+    }
+
+    pub fn refuse_until(&mut self, id: u64, until_ms: u64) {
+        self.refusing.insert(id, until_ms);
+    }
+
+    /// Returns whether the proxy of a member is down.
+    pub fn refuses(&self, id: u64, now_ms: u64) -> bool {
+        self.refusing.get(&id).is_some_and(|until_ms| now_ms < *until_ms)
     }
 
     pub fn is_cut(&self, from: u64, to: u64) -> bool {

@@ -21,6 +21,8 @@ const GRACE_MS: u64 = 10_000;
 const VALUE_BYTES: usize = 2000;
 /// Time between two restarts of a proxy.
 const PROXY_MS: u64 = 1000;
+/// Duration of such a restart. It leaves time to reconnect within the election timeout.
+const PROXY_DOWN_MS: u64 = 120;
 /// Time after which a read of the WAL makes its leader slow.
 const SLOW_READ_MS: u64 = 10 * ELECTION_TICKS as u64 * TICK_MS;
 /// Time for a handover, and for a follower to catch up with the new leader.
@@ -203,24 +205,21 @@ impl World {
         Ok(())
     }
 
-    /// Gives the same false evidence again and again, as a proxy before the leader does when it restarts. Each member may
-    /// fall for it once.
+    /// Restarts a proxy before the leader again and again. Each member may fall for that once.
     fn restart_proxies(&mut self, voters: &[u64]) -> Result<(), String> {
-        let early_elections = |world: &World| -> u64 {
-            voters.iter().filter_map(|id| world.members[id].process.as_ref()).map(|p| p.early_elections).sum()
-        };
-        let before = early_elections(self);
-        let evidence = self.any_evidence();
+        let before = self.ledger.leader_count();
         for _ in 0..10 {
-            self.leader_among(voters).into_iter().for_each(|leader| self.report_down(leader, evidence));
+            self.leader_among(voters)
+                .into_iter()
+                .for_each(|leader| self.restart_proxy(leader, PROXY_DOWN_MS));
             self.serve_clients(voters, PROXY_MS)?;
         }
-        match early_elections(self) - before {
-            count if count > voters.len() as u64 => {
-                Err(format!("members gave up a healthy leader {count} times"))
-            }
-            _ => Ok(()),
+
+        let elections = self.ledger.leader_count() - before;
+        if elections as usize > voters.len() {
+            return Err(format!("members gave up a healthy leader {elections} times"));
         }
+        Ok(())
     }
 
     fn serve_clients(&mut self, healthy: &[u64], for_ms: u64) -> Result<(), String> {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use link::{Link, Route};
+use link::{Link, Observation, Route};
 use raft::Message;
 
 use super::network::Network;
@@ -71,6 +71,7 @@ impl Transport {
         self.running.insert(id);
         for side in self.pairs.values_mut().flatten().filter(|side| side.wire.from == id) {
             side.link = Some(new_link(self.mutation));
+            side.wire.incarnation += 1;
         }
     }
 
@@ -122,11 +123,23 @@ impl Transport {
         Some(loses_large)
     }
 
+    fn link(&self, from: u64, to: u64) -> Option<&Link> {
+        self.pairs.get(&(from.min(to), from.max(to)))?[usize::from(from > to)].link.as_ref()
+    }
+
     /// Returns whether `from` takes itself to be connected to `to`.
     pub fn is_active(&self, from: u64, to: u64) -> bool {
-        let sides = self.pairs.get(&(from.min(to), from.max(to)));
-        let link = sides.and_then(|sides| sides[usize::from(from > to)].link.as_ref());
-        link.is_some_and(|link| link.contact.active_since().is_some())
+        self.link(from, to).is_some_and(|link| link.contact.active_since().is_some())
+    }
+
+    /// Returns whether member `id` reads a stream from `peer`.
+    pub fn has_stream(&self, id: u64, peer: u64) -> bool {
+        self.link(id, peer).is_some_and(|link| link.contact.problem().is_none())
+    }
+
+    /// Returns what member `id` observes of `peer`.
+    pub fn observe(&self, id: u64, peer: u64, now: Duration) -> Option<Observation> {
+        Some(self.link(id, peer)?.observe(now))
     }
 
     /// Returns whether one of these members suspects its link to another one.

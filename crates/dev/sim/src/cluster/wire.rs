@@ -74,6 +74,8 @@ impl Stream {
 pub(super) struct Wire {
     pub from: u64,
     pub to: u64,
+    /// Changes at each start of the sender.
+    pub incarnation: u64,
     streams: Vec<Stream>,
     /// The time until which each lane is busy.
     busy_ms: [u64; 2],
@@ -81,7 +83,12 @@ pub(super) struct Wire {
 
 impl Wire {
     pub fn new(from: u64, to: u64) -> Wire {
-        Wire { from, to, streams: Vec::new(), busy_ms: [0; 2] }
+        Wire { from, to, incarnation: 0, streams: Vec::new(), busy_ms: [0; 2] }
+    }
+
+    fn can_connect(&self, env: &Env<'_>) -> bool {
+        let is_proxy_down = [self.from, self.to].into_iter().any(|id| env.network.refuses(id, env.now_ms));
+        !is_proxy_down && !env.network.is_cut(self.from, self.to)
     }
 
     /// Opens the streams that the receiver lacks, each after a random number of calls.
@@ -89,10 +96,10 @@ impl Wire {
         for kind in Kind::ALL {
             let is_read =
                 self.streams.iter().any(|stream| stream.kind == kind && stream.reader_ends_ms.is_some());
-            if is_read || env.network.is_cut(self.from, self.to) || !env.rng.once_in(3) {
+            if is_read || !self.can_connect(env) || !env.rng.once_in(3) {
                 continue;
             }
-            receiver.contact.stream_opened("1", env.now());
+            receiver.contact.stream_opened(&self.incarnation.to_string(), env.now());
             let is_from_peer_host = !env.rng.once_in(10);
             let number = sender.attach(kind, is_from_peer_host, env.now());
             self.streams.push(Stream::new(kind, number, env.now_ms, env.rng));
@@ -155,10 +162,7 @@ impl Wire {
                 stream.reader_ends_ms = None;
                 let delay_ms = if is_stalled { env.rng.below(FAULT_MS_MAX) } else { 0 };
                 stream.end_writer_by(env.now_ms + delay_ms);
-                let was_last = receiver.contact.stream_closed();
-                if was_last && env.rng.once_in(2) {
-                    receiver.report_down();
-                }
+                receiver.contact.stream_closed();
                 receiver.contact.stream_failed(Problem::Unreachable);
             }
         }
@@ -171,7 +175,7 @@ impl Wire {
                 && let Some(request) = sender.next_request(lane, env.now())
             {
                 let is_blocked = matches!(&request, Request::Post(message) if env.network.blocks(message));
-                let arrives = is_receiver_up && !is_blocked && !env.network.is_cut(self.from, self.to);
+                let arrives = is_receiver_up && !is_blocked && self.can_connect(env);
                 let succeeds = arrives && !env.network.loses(env.rng);
                 if is_receiver_up && !succeeds {
                     self.busy_ms[lane as usize] = env.now_ms + FAILED_REQUEST_MS;

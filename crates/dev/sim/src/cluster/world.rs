@@ -10,7 +10,7 @@ use super::Summary;
 use super::backup::Backup;
 use super::clients::{Clients, Request};
 use super::damage::Damage;
-use super::evidence::Report;
+use super::evidence::Lookout;
 use super::locks::Locks;
 use super::member::{Departure, Member};
 use super::members_file::Fleet;
@@ -43,7 +43,7 @@ pub(super) struct World {
     pub ledger: Ledger,
     pub watchers: Watchers,
     pub transfers: Vec<Transfer>,
-    pub reports: Vec<Report>,
+    pub lookouts: BTreeMap<u64, Lookout>,
     pub summary: Summary,
     /// `None` in a run without comparisons.
     pub damage: Option<Damage>,
@@ -88,7 +88,7 @@ impl World {
             ledger: Ledger::new()?,
             watchers: Watchers::new(),
             transfers: Vec::new(),
-            reports: Vec::new(),
+            lookouts: BTreeMap::new(),
             summary: Summary::default(),
             damage: None,
             backup: None,
@@ -177,7 +177,7 @@ impl World {
                 self.tick_quota(id)?;
             }
         }
-        self.deliver_reports();
+        self.detect_failures();
         self.step_damage()?;
         self.step_backup()?;
         self.expire_transfers();
@@ -227,6 +227,7 @@ impl World {
         );
         member.process.iter_mut().for_each(|process| process.is_damaged = is_damaged);
         self.transport.start(id);
+        self.lookouts.insert(id, Lookout::new(mutation, self.now_ms()));
         Ok(())
     }
 

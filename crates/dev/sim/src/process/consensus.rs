@@ -147,7 +147,7 @@ impl Process {
         while let Some(work) = self.consensus.next_work() {
             match work {
                 Work::LocalReads(index) => self.local_reads = index,
-                Work::EarlyElection(_) => {
+                Work::EarlyElection => {
                     self.early_elections += 1;
                     self.lessor.cover_early_election(self.clock_ms(env.ledger.leases.now_ms));
                 }

@@ -75,7 +75,6 @@ pub(super) fn inject(config: &mut Config, mutation: Option<Mutation>) {
     match mutation {
         Some(Mutation::StalledLeaderStays) => config.stall_ticks = 0,
         Some(Mutation::BacklogUnbounded) => config.backlog_bytes_max = usize::MAX,
-        Some(Mutation::FalseEvidenceTrusted) => config.distrust_ticks = 0,
         #[cfg(feature = "mutations")]
         Some(other) => config.mutation = to_raft_mutation(other),
         _ => {}

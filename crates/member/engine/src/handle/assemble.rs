@@ -42,8 +42,6 @@ use crate::waiters::{RequestIds, Waiters};
 const SNAPSHOT_HELD: Duration = Duration::from_secs(30);
 /// The entries that a follower misses are kept for this time: ten minutes for a reboot, and some for the start.
 const ABSENT_HELD: Duration = Duration::from_secs(15 * 60);
-/// After refused connections have proved to be false evidence, they start no early election for this time.
-const DISTRUST: Duration = Duration::from_secs(3600);
 
 /// Default commit intervals for which a small write buffer stays open: five seconds.
 const QUIET_INTERVALS: u32 = 50;
@@ -405,7 +403,6 @@ fn node_config(config: &Config, id: u64, snapshot_index: Index) -> node::Config 
         keeps_missing_entries: config.keeps_missing_entries(),
         log_bytes_max: budgets.log,
         stall_ticks: ticks(config.slow_disk_handover),
-        distrust_ticks: ticks(DISTRUST),
         backlog_bytes_max: budgets.backlog,
         ahead_bytes_max: 2 * budgets.write_buffer,
         ahead_entries_max: config.commit_ops_max().saturating_mul(replica::OPS_FACTOR_MAX),

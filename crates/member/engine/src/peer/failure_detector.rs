@@ -1,8 +1,4 @@
-//! Finds out that the leader is gone (docs/consensus.md). There are two kinds of evidence:
-//!
-//! - Its process is gone: the streams in both directions were closed, and its host refuses connections.
-//! - Its host is gone: nothing arrives, and no TCP handshake completes. The kernel of a leader that is only paused or
-//!   slow still completes them, so that leader keeps its election timeout.
+//! Makes the handshakes that the [`Detector`] asks for, and tells the node when it finds the leader gone.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -11,8 +7,10 @@ use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use golang::Url;
+use link::{Detector, Evidence, Knock, Review, Suspicion, Watch};
 use logging as log;
-use node::{Evidence, Input, TURNS_PER_TICK};
+use node::{Input, SoftState, TURNS_PER_TICK};
+use parking_lot::Mutex;
 use settings::Config;
 use tokio::io::AsyncReadExt;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -26,40 +24,45 @@ const ATTEMPTS_MAX: usize = 4;
 /// A process that exits closes its sockets one by one, and its listener may be the last. A connection that stays open
 /// for this time shows that the process lives.
 const EXIT_TIME: Duration = Duration::from_millis(250);
-/// Number of handshakes that must all fail, so that one lost packet proves nothing.
-const HANDSHAKES: u32 = 3;
+/// Interval at which this member looks whether the other sockets of such a process have closed.
+const EXIT_INTERVAL: Duration = Duration::from_millis(1);
 
-/// Reports to the node that the leader is down.
+/// Reports to the node that the leader is down. Cheap to clone.
 #[derive(Clone)]
 pub struct FailureDetector {
+    detector: Arc<Mutex<Detector>>,
+    /// The moment from which the detector counts time.
+    start: Instant,
     leadership: Arc<Leadership>,
-    /// Length and number of the turns of an early election.
-    turn: Duration,
-    turns: u32,
-    election_timeout: Duration,
-    /// Silence of the leader after which its host is dialed.
-    patience: Duration,
+    heartbeat_interval: Duration,
 }
 
 impl FailureDetector {
     /// Returns `None` if early elections are turned off.
     pub fn new(config: &Config, leadership: &Arc<Leadership>) -> Option<FailureDetector> {
-        let election_timeout = Duration::from_millis(config.election_ms);
+        let detector =
+            Detector::new(config.tick(), Duration::from_millis(config.election_ms), link::FIRST_PAUSE);
         (config.fast_failover && config.avoid_sick_members && config.pre_vote).then(|| FailureDetector {
+            detector: Arc::new(Mutex::new(detector)),
+            start: Instant::now(),
             leadership: leadership.clone(),
-            turn: config.tick() / TURNS_PER_TICK,
-            turns: config.election_ticks().saturating_mul(TURNS_PER_TICK),
-            election_timeout,
-            patience: (election_timeout / 4).max(config.tick() * 5 / 2),
+            heartbeat_interval: config.tick(),
         })
     }
 
+    /// Returns for how long some kind of evidence is still ignored.
+    pub(super) fn pause_left(&self) -> Duration {
+        let detector = self.detector.lock();
+        let left = |evidence| detector.pause_left(self.start.elapsed(), evidence);
+        left(Evidence::RefusedPort).max(left(Evidence::SilentHost))
+    }
+
     /// Checks a peer that has closed its last stream to this member.
-    pub(super) async fn check(self, peers: Peers, peer: Arc<Peer>) {
+    pub(super) async fn check_port(self, peers: Peers, peer: Arc<Peer>) {
         let before = self.leadership.soft_state();
         // Other members may have been faster. A leader that has transferred its leadership stops several ticks later.
         let may_have_led =
-            before.leader.is_none() || self.leadership.leader_since().elapsed() < self.turn * TURNS_PER_TICK;
+            before.leader.is_none() || self.leadership.leader_since().elapsed() < self.heartbeat_interval;
         if before.leader != peer.id && !may_have_led {
             return;
         }
@@ -68,70 +71,89 @@ impl FailureDetector {
                 return;
             }
         }
-        let is_down = async {
-            while !peer.link.lock().report_down() {
-                tokio::time::sleep(Duration::from_millis(1)).await;
+
+        let deadline = Instant::now() + EXIT_TIME;
+        while Instant::now() < deadline {
+            let suspicion = self.detector.lock().judge_refusal(self.start.elapsed(), &peer.observation());
+            if let Some(suspicion) = suspicion {
+                return self.elect(peers, peer, suspicion, before).await;
             }
-        };
-        if tokio::time::timeout(EXIT_TIME, is_down).await.is_err() {
-            return;
+            sleep(EXIT_INTERVAL).await;
         }
-        self.report(&peers, &peer, Evidence::RefusedPort, before).await;
     }
 
     /// Checks the host of a peer whenever that peer leads and is silent. Never returns.
     pub(super) async fn watch_host(self, peers: Peers, peer: Arc<Peer>) {
-        let mut pause = self.patience;
+        let patience = self.detector.lock().patience();
+        let mut pause = patience;
         loop {
-            let due = Instant::now() + pause;
-            sleep(std::mem::replace(&mut pause, self.patience)).await;
+            let due = Instant::now() + std::mem::replace(&mut pause, patience);
+            sleep_until(due).await;
             let before = self.leadership.soft_state();
-            if before.leader != peer.id || self.was_paused(due) {
+            if before.leader != peer.id {
                 continue;
             }
-            let Some(silence) = peer.link.lock().contact.suspect_silence(peer.now()) else { continue };
-            if silence < self.patience {
-                pause = self.patience - silence;
-            } else if self.is_host_lost(peers.dialer(), &peer).await {
-                self.report(&peers, &peer, Evidence::SilentHost, before).await;
+
+            let watch = self.detector.lock().watch(self.start.elapsed(), due.elapsed(), &peer.observation());
+            match watch {
+                Watch::Wait(time) => pause = time,
+                Watch::Knock(knock) => {
+                    if let Some(suspicion) = self.knock(peers.dialer(), &peer, knock).await {
+                        peers.spawn(self.clone().elect(peers.clone(), peer.clone(), suspicion, before));
+                    }
+                }
             }
         }
     }
 
-    /// Returns whether this member has missed the time `due` by so much that it may have missed packets too.
-    fn was_paused(&self, due: Instant) -> bool {
-        due.elapsed() > self.election_timeout / 20
-    }
+    async fn knock(&self, dialer: &Dialer, peer: &Peer, knock: Knock) -> Option<Suspicion> {
+        let addresses = timeout(knock.timeout, addresses(dialer, peer)).await.ok()??;
+        let start = Instant::now();
+        if answers(dialer, &addresses, knock).await {
+            return None;
+        }
 
-    async fn is_host_lost(&self, dialer: &Dialer, peer: &Peer) -> bool {
-        let dialed_at = peer.now();
-        let wait = peer.link.lock().contact.handshake_timeout(self.election_timeout);
-        let Ok(Some(addresses)) = timeout(wait, addresses(dialer, peer)).await else { return false };
-        let due = Instant::now() + wait;
-        !answers(dialer, &addresses, wait).await
-            && !self.was_paused(due)
-            && peer.link.lock().contact.report_lost(dialed_at)
+        let elapsed = start.elapsed();
+        self.detector.lock().judge_silence(self.start.elapsed(), knock, elapsed, &peer.observation())
     }
 
     /// Gives the node the evidence, and then its turns if the peer was the leader `before`.
-    async fn report(&self, peers: &Peers, peer: &Peer, evidence: Evidence, before: node::SoftState) {
-        peers.input(Input::PeerDown { peer: peer.id, evidence, turn: 0 });
+    async fn elect(self, peers: Peers, peer: Arc<Peer>, mut suspicion: Suspicion, before: SoftState) {
+        peers.input(Input::PeerDown { peer: peer.id, turn: 0 });
         if before.leader != peer.id {
             return;
         }
-        for turn in 1..self.turns {
-            sleep(self.turn).await;
-            if self.leadership.soft_state().term != before.term {
-                return;
+        log_early_election(&peers, &peer, suspicion.evidence);
+
+        for turn in 1.. {
+            sleep(self.heartbeat_interval / TURNS_PER_TICK).await;
+            let has_term_changed = self.leadership.soft_state().term != before.term;
+            let leader = peer.observation();
+            let review =
+                self.detector.lock().review(self.start.elapsed(), &mut suspicion, has_term_changed, &leader);
+            match review {
+                Review::Campaign => peers.input(Input::PeerDown { peer: peer.id, turn }),
+                Review::Wait => {}
+                Review::Over => return,
+                Review::Needless(pause) => return log_pause(&peer, suspicion.evidence, pause),
             }
-            peers.input(Input::PeerDown { peer: peer.id, evidence, turn });
         }
     }
 }
 
-/// Tells the node that `evidence` about a peer was false.
-#[cold]
-pub(super) fn report_survivor(peers: &Peers, peer: &Peer, evidence: Evidence) {
+fn log_early_election(peers: &Peers, leader: &Peer, evidence: Evidence) {
+    let reason = match evidence {
+        Evidence::RefusedPort => "the leader refuses connections",
+        Evidence::SilentHost => "the leader's host does not answer",
+    };
+    log::warning!(
+        format!("{reason}; starting an election without waiting for the election timeout"),
+        "local-member-id" = peers.identity().id.to_string(),
+        "leader-member-id" = leader.id.to_string()
+    );
+}
+
+fn log_pause(leader: &Peer, evidence: Evidence, pause: Duration) {
     let text = match evidence {
         Evidence::RefusedPort => {
             "a peer that refused connections was running; elections wait for the election timeout for now"
@@ -140,8 +162,7 @@ pub(super) fn report_survivor(peers: &Peers, peer: &Peer, evidence: Evidence) {
             "a peer whose host did not answer was running; a silent leader gets the whole election timeout for now"
         }
     };
-    log::warning!(text, "remote-peer-id" = peer.id.to_string());
-    peers.input(Input::PeerSurvived(evidence));
+    log::warning!(text, "remote-peer-id" = leader.id.to_string(), "pause" = pause);
 }
 
 /// Returns the addresses of all URLs of a peer, or `None` if one cannot be dialed. The address in use is not resolved
@@ -158,13 +179,13 @@ async fn addresses(dialer: &Dialer, peer: &Peer) -> Option<Vec<SocketAddr>> {
     Some(all).filter(|all| !all.is_empty())
 }
 
-/// Returns whether any handshake is completed or refused within `wait`. An error or a pause of this machine counts as an
+/// Returns whether any handshake is completed or refused in time. An error or a pause of this machine counts as an
 /// answer.
-async fn answers(dialer: &Dialer, addresses: &[SocketAddr], wait: Duration) -> bool {
+async fn answers(dialer: &Dialer, addresses: &[SocketAddr], knock: Knock) -> bool {
     let start = Instant::now();
-    let attempt = |address: SocketAddr, number: u32| async move {
-        sleep_until(start + wait / 8 * number).await;
-        if start.elapsed() > wait * 5 / 8 {
+    let attempt = |address: SocketAddr, delay: Duration| async move {
+        sleep_until(start + delay).await;
+        if knock.is_too_late(start.elapsed()) {
             return;
         }
         let result = dialer.knock(address).await.map_err(|error| error.kind());
@@ -174,9 +195,9 @@ async fn answers(dialer: &Dialer, addresses: &[SocketAddr], wait: Duration) -> b
     };
     let mut attempts = FuturesUnordered::new();
     for address in addresses {
-        attempts.extend((0..HANDSHAKES).map(|number| attempt(*address, number)));
+        attempts.extend(knock.delays().map(|delay| attempt(*address, delay)));
     }
-    timeout(wait, attempts.next()).await.is_ok()
+    timeout(knock.timeout, attempts.next()).await.is_ok()
 }
 
 /// Returns whether nothing listens at `url`.

@@ -183,6 +183,11 @@ impl Peers {
         &self.0.deps.dialer
     }
 
+    /// Returns for how long early elections are paused, after one that was needless.
+    pub fn early_election_pause(&self) -> Duration {
+        self.0.deps.failover.as_ref().map_or(Duration::ZERO, FailureDetector::pause_left)
+    }
+
     /// Returns a member with which TLS fails, and the reason.
     pub fn tls_failure(&self) -> Option<(MemberId, usage::connections::Reason)> {
         let members = self.0.deps.store.members();

@@ -214,6 +214,11 @@ impl Peer {
         self.start.elapsed()
     }
 
+    /// Returns what the failure detector judges the member by.
+    pub(super) fn observation(&self) -> link::Observation {
+        self.link.lock().observe(self.now())
+    }
+
     /// Queues a message. Returns false if its queue is full. [`Peer::flush`] must follow.
     pub(super) fn send(&self, message: Message) -> bool {
         let route = self.link.lock().send(message, self.now());

@@ -10,11 +10,9 @@ use raft::MemberId;
 use thiserror::Error;
 
 use super::codec::{self, Decoder, Kind};
-use super::failure_detector::report_survivor;
 use super::{Peer, Peers, client, identity};
 use grpc::response_body::Body;
 use logging as log;
-use node::Evidence;
 
 /// Pause before the stream is reopened, except after a timeout.
 const RETRY: Duration = Duration::from_millis(100);
@@ -85,7 +83,7 @@ pub(super) async fn run(peers: Peers, peer: Arc<Peer>, kind: Kind) {
                     && matches!(error, Error::Ended | Error::Broken(_))
                     && let Some(detector) = peers.0.deps.failover.clone()
                 {
-                    peers.spawn(detector.check(peers.clone(), peer.clone()));
+                    peers.spawn(detector.check_port(peers.clone(), peer.clone()));
                 }
                 log_stream(kind, local, remote, Some(&error));
                 peers.metrics().etcd_network_peer_received_failures_total.with(&[&remote.to_string()]).inc();
@@ -157,13 +155,7 @@ async fn dial(peers: &Peers, peer: &Peer, kind: Kind, url: &str) -> Result<Incom
         StatusCode::OK => {
             peer.set_reached(url, response.extensions().get().copied());
             let incarnation = identity::header_str(response.headers(), identity::INCARNATION);
-            let refuted = peer.observe(&"", |contact, now| contact.stream_opened(incarnation, now));
-            if refuted.down {
-                report_survivor(peers, peer, Evidence::RefusedPort);
-            }
-            if refuted.lost {
-                report_survivor(peers, peer, Evidence::SilentHost);
-            }
+            peer.observe(&"", |contact, now| contact.stream_opened(incarnation, now));
             Ok(response.into_body())
         }
         StatusCode::GONE => Err(Error::Removed),
@@ -222,13 +214,10 @@ async fn read(peers: &Peers, peer: &Peer, kind: Kind, mut body: Incoming) -> Err
             None if is_over => return client::Error::Timeout.into(),
             None => continue,
         };
-        let was_lost = peer.observe(&"", |contact, now| {
+        peer.observe(&"", |contact, now| {
             contact.received_parts += u64::from(piece.len() >= node::LARGE_BYTES);
-            contact.hear(now)
+            contact.hear(now);
         });
-        if was_lost {
-            report_survivor(peers, peer, Evidence::SilentHost);
-        }
         peer.received_bytes.add(piece.len() as u64);
         decoder.push_copy(&piece);
         drop(piece);

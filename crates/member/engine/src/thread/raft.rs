@@ -357,16 +357,7 @@ impl Raft {
                     self.log_resignation(resignation);
                 }
                 Work::Sickness(sickness) => self.leadership.publish_sickness(sickness),
-                Work::EarlyElection(evidence) => {
-                    let reason = match evidence {
-                        node::Evidence::RefusedPort => "the leader refuses connections",
-                        node::Evidence::SilentHost => "the leader's host does not answer",
-                    };
-                    log::warning!(
-                        format!("{reason}; starting an election without waiting for the election timeout"),
-                        "local-member-id" = self.consensus.node().raft().id().to_string(),
-                        "leader-member-id" = self.leadership.soft_state().leader.to_string()
-                    );
+                Work::EarlyElection => {
                     self.leases.cover_early_election();
                     // A regular election begins after one to two election timeouts.
                     self.leadership.expect_leader_within(2 * self.election_timeout);

@@ -27,6 +27,8 @@ engine::define_metrics! {
         "1 if this member cannot serve writes and linearizable reads although another can, otherwise 0.";
     balsa_member_fault: Family<Gauge> = "gauge" Family::new(&["cause"], Gauge::default),
         "1 while this member observes a fault of this kind, otherwise 0.";
+    balsa_early_elections_paused_seconds: Gauge = "gauge" Gauge::default(),
+        "Time for which this member still waits for the whole election timeout, because an early election was needless.";
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -82,6 +84,10 @@ impl Feature for Faults {
     fn metrics(&self) -> Vec<Row<'_>> {
         let sickness = self.engine.leadership().sickness();
         self.metrics.balsa_member_sick.set_bool(sickness.is_some_and(|sickness| sickness.others_serve));
+        self.metrics
+            .balsa_early_elections_paused_seconds
+            .set(self.engine.peers().early_election_pause().as_secs_f64().ceil());
+
         let current = self.current.lock();
         for cause in Cause::ALL {
             let is_present = current.iter().any(|fault| fault.cause == cause);

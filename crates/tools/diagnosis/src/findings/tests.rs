@@ -769,3 +769,10 @@ fn damaged_value_is_repaired_while_any_copy_may_be_intact() {
     assert!(advice(&[0, 1], &[]).contains("`etcdctl member remove 1` while it runs"));
     assert!(advice(&[0, 1, 2], &[]).contains("Then overwrite it."));
 }
+
+#[test]
+fn paused_early_elections_are_shown_with_the_time_left() {
+    assert_eq!(metrics("balsa_early_elections_paused_seconds 0\n"), "");
+    let text = metrics("balsa_early_elections_paused_seconds 541\n");
+    assert!(text.starts_with("Note: Early elections are paused") && text.contains("10 min left"), "{text}");
+}
