@@ -68,9 +68,7 @@ pub(crate) fn prepare_dirs(disk: &Arc<dyn Disk>, config: &Config) -> Result<(), 
     let member_dirs = [Path::new(&config.data_dir).to_owned(), config.member_dir(), config.snap_path()];
     member_dirs.iter().for_each(|dir| warn_if_exposed(disk, dir));
     for dir in member_dirs.into_iter().chain([wal_dir.to_owned()]) {
-        let access_error = |error| {
-            DataDirError::Disk(format!("cannot access data directory {}", dir.display()), with_advice(error))
-        };
+        let access_error = |error| access_error(&dir, error);
         let created = match dir == config.snap_path() {
             true => database.create_dir(),
             false => disk::create_dir_synced(disk, &dir, DIR_PERMISSIONS),
@@ -81,6 +79,16 @@ pub(crate) fn prepare_dirs(disk: &Arc<dyn Disk>, config: &Config) -> Result<(), 
         disk.remove(&probe).map_err(access_error)?;
     }
     Ok(())
+}
+
+/// Creates only the data directory. It stays empty, so a snapshot can still be restored there.
+pub(crate) fn create_data_dir(disk: &dyn Disk, config: &Config) -> Result<(), Error> {
+    let dir = Path::new(&config.data_dir);
+    Ok(disk::create_dir_synced(disk, dir, DIR_PERMISSIONS).map_err(|error| access_error(dir, error))?)
+}
+
+fn access_error(dir: &Path, error: io::Error) -> DataDirError {
+    DataDirError::Disk(format!("cannot access data directory {}", dir.display()), with_advice(error))
 }
 
 /// Adds what to do about the usual reasons why a service or a container cannot write to its directory.

@@ -10,7 +10,7 @@ use replica::{FirstStart, Ids};
 use settings::{ClusterState, Config};
 
 use crate::env::Env;
-use crate::files::prepare_dirs;
+use crate::files::{create_data_dir, prepare_dirs};
 use crate::initial::{initial_members, new_cluster, own_member, wait_for_dns};
 use crate::open::Opener;
 use crate::wait::{Obstacle, Outcome, Ports, Wait};
@@ -28,6 +28,10 @@ impl Opener {
         // read must not pass for an empty directory.
         if discovery::uses_registry(config) || self.has_unreadable_files(config) {
             prepare_dirs(&self.disk, config)?;
+        } else if !config.auto_bootstrap {
+            // Wrong settings leave nothing behind. A directory that cannot be created ends the start at once, as in Go etcd.
+            new_cluster(config)?;
+            create_data_dir(self.disk.as_ref(), config)?;
         }
         let complete = discovery::complete(config).await?;
 

@@ -35,6 +35,9 @@ use crate::{Error, discovery, join, moved, old_peers};
 
 /// Pause between two rounds of questions. A cluster that lists this member calls it several times meanwhile.
 const ROUND_PAUSE: Duration = Duration::from_millis(500);
+/// The first pause of a member that bootstraps with others. Peers dial every 100 ms, and a call that came while the
+/// listeners were being opened counts too.
+const SHORT_PAUSE: Duration = Duration::from_millis(80);
 /// Time after which a peer counts as silent for a member that then begins its cluster.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval at which the member looks for a change of its files.
@@ -100,8 +103,8 @@ struct Rounds<'a> {
     shared: &'a Shared,
     waiter: Waiter,
     begun: Instant,
-    /// Whether the next round begins with [`ROUND_PAUSE`].
-    pauses: bool,
+    /// For how long the next round waits for callers before it asks.
+    pause: Duration,
     restores: Attempts,
     preview: Option<Preview>,
     /// The last reason in the log, and its time.
@@ -135,7 +138,7 @@ impl Wait<'_> {
             shared: &shared,
             waiter: Waiter::new(membership::HOLD_MS),
             begun: Instant::now(),
-            pauses: self.listens_first(),
+            pause: self.first_pause(),
             restores: Attempts::default(),
             preview: None,
             logged: (String::new(), Instant::now()),
@@ -170,20 +173,21 @@ impl Wait<'_> {
         }
     }
 
-    /// Returns whether even the first round waits for callers.
-    fn listens_first(&self) -> bool {
+    /// Returns for how long the first round waits for callers.
+    fn first_pause(&self) -> Duration {
         let config = self.config;
+        // Developers and their tests start members on loopback all the time, and should not wait.
+        let has_no_callers =
+            discovery::uses_registry(config) || config.advertise_peer_urls.iter().all(is_local);
+        // A member that lists only itself, as kubeadm's first one does, has nobody to ask.
+        let is_alone = initial_members(config).is_ok_and(|members| members.len() == 1);
+
         match self.obstacle {
-            Obstacle::NoLog(_) | Obstacle::Unusable { .. } => true,
-            Obstacle::Restored => false,
-            // A member that lists only itself, as kubeadm's first one does, has nobody to ask. Developers and their tests
-            // start such members on loopback all the time, and should not wait.
-            Obstacle::PlainBootstrap => {
-                let is_alone = initial_members(config).is_ok_and(|members| members.len() == 1);
-                is_alone
-                    && !discovery::uses_registry(config)
-                    && !config.advertise_peer_urls.iter().all(is_local)
-            }
+            Obstacle::NoLog(_) | Obstacle::Unusable { .. } => ROUND_PAUSE,
+            Obstacle::Restored => Duration::ZERO,
+            Obstacle::PlainBootstrap if has_no_callers => Duration::ZERO,
+            Obstacle::PlainBootstrap if is_alone => ROUND_PAUSE,
+            Obstacle::PlainBootstrap => SHORT_PAUSE,
         }
     }
 
@@ -252,7 +256,7 @@ impl Rounds<'_> {
                 situation = self.look_around(config) => situation,
                 () = self.wait.files_change() => return Ok(Some(Outcome::Restart)),
             };
-            self.pauses = true;
+            self.pause = ROUND_PAUSE;
             if read_list(config).await != situation.list {
                 return Ok(None);
             }
@@ -278,8 +282,8 @@ impl Rounds<'_> {
             true => None,
             false => Some(members_file::read_approval(config).await),
         };
-        if self.pauses {
-            sleep(ROUND_PAUSE).await;
+        if !self.pause.is_zero() {
+            sleep(self.pause).await;
         }
 
         let own_urls = self.shared.situation.lock().peer_urls.clone();

@@ -11,9 +11,11 @@
 //! | would bootstrap | is that of a listed peer, was restored, and has never seen it run | waits |
 //! | | lacks its URLs | goes on |
 //! | | is the one that it would bootstrap, and expects it | goes on |
-//! | | is that of a caller that is not listed | waits |
+//! | | is that of a caller that is not listed | waits, unless the member lists others, and their cluster gets another id |
 //! | | has served, and has added it as a new member | waits |
 //! | | has seen it run, under another id | goes on, because a cluster may be recreated one member at a time |
+//!
+//! A listed peer that was restored alone, and is still asking too, contradicts any member.
 //!
 //! Silence contradicts nothing. But a peer that has contradicted may just be restarting, so the wait outlasts the last
 //! contradiction by a third of [`membership::HOLD_MS`].
@@ -29,6 +31,7 @@ use super::{Action, Files, Situation, Waiter};
 enum Contradiction {
     ServesWithoutIt,
     WasRestored,
+    ExpectsItAfterRestore,
     StillListsIt,
     HasAddedIt,
 }
@@ -62,7 +65,8 @@ impl Waiter {
         self.clusters_with_leader.extend(with_leader.map(|cluster| cluster.running.cluster));
 
         let reason = clusters(situation)
-            .find_map(|cluster| Some(explain(self.judge(situation, &cluster)?, situation, &cluster)));
+            .find_map(|cluster| Some(explain(self.judge(situation, &cluster)?, situation, &cluster)))
+            .or_else(|| Some(explain_restored_peer(situation, situation.find_restored_peer()?)));
         if let Some(reason) = reason {
             self.contradicted_ms = Some(now_ms);
             return Action::Wait(reason);
@@ -87,23 +91,28 @@ impl Waiter {
         if situation.files == Files::Restored {
             return None;
         }
+        let has_served = running.members.iter().any(has_run);
         if is_listed && running.beginning.is_restored() && !own.is_some_and(has_run) {
-            return Some(Contradiction::WasRestored);
+            let expects_it = own.is_some() && has_served;
+            return Some(if expects_it {
+                Contradiction::ExpectsItAfterRestore
+            } else {
+                Contradiction::WasRestored
+            });
         }
 
         let own = own?;
-        let has_own_ids = situation
-            .new_cluster
-            .as_ref()
-            .is_some_and(|new| (new.id, new.own.id) == (running.cluster, own.id));
-        if has_own_ids && !has_run(own) && !situation.others.is_empty() {
+        let new_cluster = situation.new_cluster.as_ref().filter(|new| new.id == running.cluster);
+        let is_alone = situation.others.is_empty();
+        if new_cluster.is_some_and(|new| new.own.id == own.id) && !has_run(own) && !is_alone {
             return None;
         }
         if !is_listed {
-            // Whether it has a leader does not matter, because its quorum may lack only this member.
-            return Some(Contradiction::StillListsIt);
+            // Whether it has a leader does not matter, because its quorum may lack only this member. But a cluster may be
+            // recreated with fewer members while the old ones still call.
+            return (is_alone || new_cluster.is_some()).then_some(Contradiction::StillListsIt);
         }
-        (!has_run(own) && running.members.iter().any(has_run)).then_some(Contradiction::HasAddedIt)
+        (!has_run(own) && has_served).then_some(Contradiction::HasAddedIt)
     }
 }
 
@@ -121,36 +130,46 @@ fn clusters(situation: &Situation) -> impl Iterator<Item = Cluster<'_>> {
     let callers = situation.callers.iter().filter(is_unlisted).map(|peer| (peer, false));
 
     listed.chain(callers).filter_map(|(peer, is_listed)| {
-        let running = situation.answers.report(&peer.peer_urls)?.running()?;
+        let running = situation.cluster_of(peer)?;
         Some(Cluster { peer, is_listed, running, own: situation.find_self(running) })
     })
 }
 
+const JOIN: &str = "start this member with --initial-cluster-state=existing";
+const COPY: &str = "For a deliberate copy or a separate cluster, take the members of that cluster out of --initial-cluster \
+                    or the members file";
+
 fn explain(contradiction: Contradiction, situation: &Situation, cluster: &Cluster<'_>) -> String {
-    const JOIN: &str = "start this member with --initial-cluster-state=existing";
-    const COPY: &str = "For a deliberate copy or a separate cluster, take the members of that cluster out of \
-                        --initial-cluster or the members file";
     let peer = &cluster.peer.name;
     let name = shell_word(&situation.name);
     let urls = situation.peer_urls.join(",");
     let add = format!("'etcdctl member add {name} --peer-urls={urls}'");
 
     match contradiction {
-        Contradiction::ServesWithoutIt if situation.files == Files::Restored => format!(
-            "it was restored as a cluster of one, but {peer} already serves in a cluster without {urls}. To restore one \
-             cluster, stop all members, move their data away, and run '{}' on each, with its own name and URL, and with \
-             all members in one --initial-cluster. To join {peer} instead, run {add} there, move this data away, and \
-             {JOIN}. {COPY}",
-            restore_command(situation)
-        ),
+        Contradiction::ServesWithoutIt if situation.files == Files::Restored => {
+            // A restore without URLs stores localhost. Nobody can join that, and the attempt would end its quorum.
+            let mut members = cluster.running.members.iter();
+            let join = match members
+                .any(|member| member.peer_urls.iter().any(|url| cluster.peer.peer_urls.contains(url)))
+            {
+                true => format!(" To join {peer} instead, run {add} there, move this data away, and {JOIN}."),
+                false => String::new(),
+            };
+            format!(
+                "it was restored as a cluster of one, but {peer} already serves in a cluster without {urls}. {}.{join} {COPY}",
+                restore_all(situation)
+            )
+        }
         Contradiction::ServesWithoutIt => format!(
             "it would bootstrap a second cluster, because {peer} already serves in one without {urls}. To join that, run \
              {add} there, and {JOIN} and the list that the command prints. {COPY}"
         ),
         Contradiction::WasRestored => format!(
-            "it would bootstrap an empty cluster, but {peer} was restored. Restore the same snapshot here, with '{}' \
-             and the token of {peer}. If the restored members have a quorum, you can instead {JOIN}",
-            restore_command(situation)
+            "{}. If the restored members have a quorum, you can instead {JOIN}",
+            restore_here(situation, peer)
+        ),
+        Contradiction::ExpectsItAfterRestore => format!(
+            "it would bootstrap an empty cluster, but that of {peer} was restored, has served, and expects this member; {JOIN}"
         ),
         Contradiction::HasAddedIt => format!(
             "it would bootstrap a second cluster, although that of {peer} has added it; {JOIN}, and with the members of \
@@ -167,6 +186,30 @@ fn explain(contradiction: Contradiction, situation: &Situation, cluster: &Cluste
             )
         }
     }
+}
+
+fn explain_restored_peer(situation: &Situation, peer: &Listed) -> String {
+    let problem = match situation.files {
+        Files::Restored => "it was restored as a cluster of one, and so was",
+        _ => "it would bootstrap an empty cluster, but a snapshot was restored on",
+    };
+    format!("{problem} {}, whose cluster has no other member. {}. {COPY}", peer.name, restore_all(situation))
+}
+
+fn restore_here(situation: &Situation, peer: &str) -> String {
+    format!(
+        "it would bootstrap an empty cluster, but {peer} was restored. Stop this member, move its data directory away, and \
+         restore the same snapshot with '{}' and the token of {peer}",
+        restore_command(situation)
+    )
+}
+
+fn restore_all(situation: &Situation) -> String {
+    format!(
+        "To restore one cluster, stop the members that wait, and only then the others. Move their data away, and run '{}' \
+         on each, with its own name and URL. All need the same --initial-cluster, so add any member that is missing here",
+        restore_command(situation)
+    )
 }
 
 /// Returns the command that restores this member into the cluster that its settings list.

@@ -129,19 +129,32 @@ impl Situation {
         running.members.iter().find(|member| member.peer_urls.iter().any(is_own))
     }
 
+    /// Returns the cluster in which `peer` runs. A peer that has only just started knows no members yet, and tells nothing.
+    pub(super) fn cluster_of(&self, peer: &Listed) -> Option<&Running> {
+        self.answers.report(&peer.peer_urls)?.running().filter(|running| !running.members.is_empty())
+    }
+
+    /// Returns a listed peer that was [restored](Files::Restored), and has not begun its cluster yet.
+    pub(super) fn find_restored_peer(&self) -> Option<&Listed> {
+        self.others.iter().find(|peer| {
+            let bootstrap = self.answers.report(&peer.peer_urls).and_then(|report| report.bootstrap.as_ref());
+            matches!(bootstrap, Some(Bootstrap::Objects(reason)) if reason.trim_end() == RESTORED)
+        })
+    }
+
     /// Returns the listed peers whose leader would matter, but who do not report it. Only a members file makes them.
     pub fn unknown_leaders(&self) -> impl Iterator<Item = &Listed> {
         let may_begin = !matches!(self.files, Files::Unusable(..));
         self.others.iter().filter(move |peer| {
-            let running = self.answers.report(&peer.peer_urls).and_then(Report::running);
+            let running = self.cluster_of(peer);
             may_begin && running.is_some_and(|running| running.id == 0 && self.find_self(running).is_none())
         })
     }
 
     /// Returns whether the cluster of `peer` is known to have a leader.
     pub(super) fn has_leader(&self, peer: &Listed) -> bool {
-        let running = self.answers.report(&peer.peer_urls).and_then(Report::running);
-        running.is_some_and(|running| running.leader != 0) || self.with_leader.contains(&peer.peer_urls)
+        self.cluster_of(peer).is_some_and(|running| running.leader != 0)
+            || self.with_leader.contains(&peer.peer_urls)
     }
 
     /// Explains why there is no [own list](Situation::own_list).

@@ -98,7 +98,7 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     if !options.has_go_cluster_id {
         eprintln!(
             "The revision was raised by {} and the history compacted, so that clients read everything again.\n\
-             --bump-revision=0 keeps the history. It is needed if another host restores with Go's etcdutl or an earlier Balsa.",
+             Restore all members with the same release. --bump-revision=0 keeps the history, and is needed beside Go's etcdutl.",
             options.revision_bump
         );
     }

@@ -82,6 +82,8 @@ fn empty_member_waits_only_for_a_listed_peer_that_contradicts_it() {
         (restored(cluster(OLD_ID, &[expected(1), expected(2)])), Some("m2 was restored")),
         (restored(cluster(NEW_ID, &[expected(1), expected(2)])), Some("m2 was restored")),
         (cluster(OLD_ID, &[with_other_id(expected(1)), started(2)]), Some("has added it")),
+        (restored(cluster(OLD_ID, &[with_other_id(expected(1)), started(2)])), Some("expects this member")),
+        (led(cluster(NEW_ID, &[])), None),
     ];
     for (running, expected) in cases {
         let reason = reason(Files::Empty, true, running.clone());
@@ -112,6 +114,9 @@ fn restored_member_waits_only_for_a_leader_without_its_urls() {
     let command = "etcdutl snapshot restore SNAPSHOT --data-dir=/var/lib/etcd --name=m1 \
                    --initial-advertise-peer-urls=http://m1:2380 --initial-cluster=m1=http://m1:2380,m2=http://m2:2380";
     assert!(waits.contains(command) && waits.contains("deliberate copy"), "{waits}");
+    assert!(!waits.contains("member add"), "{waits}");
+    let waits = reason(Files::Restored, true, restored(led(cluster(OLD_ID, &[started(2)])))).unwrap();
+    assert!(waits.contains("member add"), "{waits}");
 
     for lists_m2 in [true, false] {
         assert_eq!(reason(Files::Restored, lists_m2, led(cluster(OLD_ID, &[started(1), started(2)]))), None);
@@ -130,4 +135,27 @@ fn wait_outlasts_a_lost_quorum_and_a_restart_but_not_its_cause() {
     assert!(!begins(60_000, Some(other)));
     assert!(!begins(69_000, None));
     assert!(begins(70_000, None));
+}
+
+#[test]
+fn listed_peer_that_is_restored_alone_and_still_asks_contradicts_any_member() {
+    let report_of = |files| Answer::Report(situation(files, false, None).report(None));
+    for files in [Files::Empty, Files::Restored] {
+        for (peer_files, lists_m2, begins) in
+            [(Files::Restored, true, false), (Files::Restored, false, true), (Files::Empty, true, true)]
+        {
+            let mut situation = situation(files.clone(), lists_m2, None);
+            situation.answers.0.insert(listed(2).peer_urls, report_of(peer_files));
+            assert_eq!(Waiter::new(HOLD_MS).decide(0, &situation) == Action::Begin, begins, "{situation:?}");
+        }
+    }
+}
+
+#[test]
+fn member_that_lists_others_waits_for_a_caller_only_if_it_would_repeat_that_cluster() {
+    for (id, own, begins) in [(NEW_ID, started(1), false), (OLD_ID, with_other_id(started(1)), true)] {
+        let mut situation = situation(Files::Empty, false, Some(cluster(id, &[own, started(2), started(3)])));
+        situation.others = vec![listed(3)];
+        assert_eq!(Waiter::new(HOLD_MS).decide(0, &situation) == Action::Begin, begins);
+    }
 }

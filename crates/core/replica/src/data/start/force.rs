@@ -56,9 +56,18 @@ fn has_join_failed<W>(log: &Log<W>, store: &Store, member_id: u64) -> bool {
         members.list.get(&id).is_some_and(|member| !member.client_urls.is_empty())
             || log.entries.iter().any(|entry| store::published_member(&entry.data) == Some(id))
     };
-    voters.len() == 2
+    // The removal of a voter may never have been committed, and that voter can then serve with the new one.
+    let mut uncommitted = log.entries.iter().filter(|entry| entry.index > log.hard_state.commit);
+    let may_have_more_voters = uncommitted.any(is_removal);
+
+    !may_have_more_voters
+        && voters.len() == 2
         && voters.contains(&member_id)
         && voters.iter().all(|id| has_published(*id) == (*id == member_id))
+}
+
+fn is_removal(entry: &Entry) -> bool {
+    codec::conf_change_of(entry).is_ok_and(|(change, _)| change.kind == ConfChangeKind::RemoveNode)
 }
 
 impl DataDir {
@@ -298,10 +307,12 @@ mod tests {
     #[test]
     fn flag_acts_again_only_if_the_only_other_voter_has_never_started() {
         let addition = |id| (EntryKind::ConfChange, codec::encode_conf_change(&add(member(id))));
+        let removal = |id| (EntryKind::ConfChange, codec::encode_conf_change(&remove(id)));
         let cases = [
             (vec![publication(1), addition(3)], true),
             (vec![publication(1), addition(3), publication(3)], false),
             (vec![publication(1), addition(3), addition(4)], false),
+            (vec![publication(1), addition(3), addition(4), removal(4)], false),
             (vec![publication(1)], false),
         ];
         for (nth, (later, acts)) in cases.into_iter().enumerate() {
