@@ -38,7 +38,7 @@ pub enum Verdict {
     Unconfirmed,
     /// Some figures differ for the better, and others for the worse.
     Both,
-    /// Only leases were always worse, and their leader could hardly reach a quorum. This counts as worse, but does not
+    /// Only leases were always worse, and there was no quorum. This counts as worse, but does not
     /// fail the sweep.
     Price,
     Fault,
@@ -89,7 +89,7 @@ impl Outcome {
     /// Returns whether confirmed renewals explain that a figure is worse.
     fn is_price(&self, key: &Key) -> bool {
         if key.measure != Measure::Lifetime {
-            return self.cell.delays_the_quorum() && key.subject.contains("renewed-lease");
+            return self.cell.has_no_quorum() && key.subject.contains("renewed-lease");
         }
         let elections = |figures: &Figures| {
             figures.values.keys().find(|key| key.measure == Measure::Elections).map(|key| figures.get(key))

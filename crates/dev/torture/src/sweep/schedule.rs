@@ -112,30 +112,23 @@ impl Cell {
         links
     }
 
-    /// Returns whether a bad network keeps the leader from its quorum for seconds.
-    pub fn delays_the_quorum(self) -> bool {
-        let has_spare =
-            matches!(self.target, Target::Follower | Target::Link) && self.stopped_role().is_none();
+    /// Returns whether no quorum can be reached for seconds.
+    pub fn has_no_quorum(self) -> bool {
+        let parts_members = matches!(self.impairment, Impairment::Cut | Impairment::Vanish);
         let is_severe = self.impairment.steps().0[2..].contains(&self.strength);
-        is_severe
-            && !has_spare
-            && matches!(
-                self.impairment,
-                Impairment::Delay
-                    | Impairment::Bandwidth
-                    | Impairment::Loss
-                    | Impairment::Cut
-                    | Impairment::LargeLoss
-                    | Impairment::Vanish
-            )
+        parts_members && is_severe && !self.has_spare_member()
+    }
+
+    /// Returns whether two running members are healthy at all times.
+    fn has_spare_member(self) -> bool {
+        self.target != Target::All && self.stopped_role().is_none()
     }
 
     /// Returns whether a burst takes the last quorum away just when the abandoned lease runs out.
     pub fn has_no_quorum_at_expiry(self) -> bool {
         let expiry_ms = self.abandoned_ttl_ms();
         let window = expiry_ms.saturating_sub(2 * self.election_timeout_ms())..=expiry_ms;
-        let has_spare = self.target != Target::All && self.stopped_role().is_none();
-        !has_spare
+        !self.has_spare_member()
             && self.impairment.has_bursts()
             && self.schedule(false).iter().any(|(at, action)| {
                 matches!(action, Action::Impair(_)) && window.contains(at) && at + self.strength > expiry_ms
@@ -204,6 +197,14 @@ mod tests {
     fn a_late_expiry_is_excused_only_if_it_meets_the_loss_of_the_quorum() {
         let names = ["pause-2700ms-rotating-down", "pause-2700ms-rotating-steady", "cut-5000ms-all-steady"];
         assert_eq!(names.map(|name| find(name).unwrap().has_no_quorum_at_expiry()), [true, false, false]);
+    }
+
+    #[test]
+    fn lost_leases_are_excused_only_without_a_quorum() {
+        let excused = Vec::from_iter(cells().into_iter().filter(|cell| cell.has_no_quorum()));
+        assert!(excused.iter().all(|cell| matches!(cell.impairment, Impairment::Cut | Impairment::Vanish)));
+        let names = ["cut-5000ms-all-steady", "cut-5000ms-follower-down", "cut-5000ms-leader-steady"];
+        assert_eq!(names.map(|name| find(name).unwrap().has_no_quorum()), [true, true, false]);
     }
 
     #[test]
