@@ -137,7 +137,7 @@ impl Contact {
     }
 
     /// Records whether only small requests reach the peer.
-    pub fn checked(&mut self, loses_large: bool) {
+    pub(crate) fn checked(&mut self, loses_large: bool) {
         self.is_narrow = loses_large;
     }
 

@@ -48,6 +48,17 @@ pub enum Route {
     Dropped,
 }
 
+/// What happens to large packets on the way to a peer, while small ones arrive.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum LargePackets {
+    /// They arrive.
+    Pass,
+    /// They are lost, but a large request arrives on a connection with small TCP segments.
+    Avoidable,
+    /// They are lost even then, as behind a proxy that makes connections of its own.
+    Lost,
+}
+
 /// The next work for a [`Lane`].
 #[derive(Debug)]
 pub enum Request {
@@ -66,6 +77,7 @@ pub struct Link<W = ()> {
     requests: [VecDeque<Message>; 2],
     /// When the idle connections were replaced, if the peer has opened no stream since.
     reconnected_at: Option<Duration>,
+    needs_small_segments: bool,
 }
 
 impl<W: Default> Link<W> {
@@ -152,6 +164,26 @@ impl<W: Default> Link<W> {
         let has_lost = streams.detach(stream);
         self.assert_invariants();
         has_lost
+    }
+
+    /// Records the result of a check with large requests. Returns whether the link has begun to need small segments.
+    ///
+    /// The streams then end, because one that waits for a lost packet holds up all later messages, even heartbeats. Until
+    /// the peer has new ones, the messages go into requests, which have small segments.
+    pub fn checked(&mut self, packets: LargePackets) -> bool {
+        self.contact.checked(packets != LargePackets::Pass);
+        let is_new = packets == LargePackets::Avoidable && !self.needs_small_segments;
+        if is_new {
+            self.close();
+        }
+        // One failed request with small segments is no reason to return to full ones.
+        self.needs_small_segments = is_new || self.needs_small_segments && packets != LargePackets::Pass;
+        is_new
+    }
+
+    /// Returns whether new connections to the peer must limit their TCP segments.
+    pub fn needs_small_segments(&self) -> bool {
+        self.needs_small_segments
     }
 
     /// Returns what the [`Detector`] judges the peer by.
@@ -252,5 +284,21 @@ mod tests {
         assert_eq!(link.detach(Kind::Message, stream), Some(false));
         assert!(matches!(link.next_request(Lane::Proposals, NOW), Some(Request::Post(_))));
         assert!(link.next_request(Lane::Proposals, NOW).is_none());
+    }
+
+    #[test]
+    fn avoidable_loss_moves_messages_from_the_streams_into_requests_once() {
+        let mut link: Link = Link::default();
+        let heartbeat = || Message { kind: MessageKind::Heartbeat, ..Message::default() };
+        let route_after = |link: &mut Link, packets| {
+            link.attach(Kind::Message, true, Duration::ZERO);
+            link.checked(packets);
+            (link.send(heartbeat(), Duration::ZERO), link.needs_small_segments())
+        };
+        assert_eq!(route_after(&mut link, LargePackets::Lost), (Route::Stream, false));
+        assert_eq!(route_after(&mut link, LargePackets::Avoidable), (Route::Request(Lane::Messages), true));
+        assert_eq!(route_after(&mut link, LargePackets::Lost), (Route::Stream, true));
+        assert_eq!(route_after(&mut link, LargePackets::Avoidable), (Route::Stream, true));
+        assert_eq!(route_after(&mut link, LargePackets::Pass), (Route::Stream, false));
     }
 }

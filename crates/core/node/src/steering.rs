@@ -32,6 +32,8 @@ pub enum Call {
     Renewal { has_token: bool },
     /// A renewal that waits for the leader's answer. If the member `was_well`, it has fallen sick during the wait.
     WaitingRenewal { has_token: bool, was_well: bool },
+    /// A renewal that the leader has not answered for two election timeouts.
+    OverdueRenewal { has_token: bool },
     /// Another request that was admitted and waits. If it `has_steps`, such as a lock, one may have had an effect.
     Waiting { has_steps: bool },
     /// A request with which an operator examines a member that is starting.
@@ -60,7 +62,7 @@ pub enum Action {
 pub fn decide(sickness: Sickness, client: Client, call: Call) -> Action {
     use Action::{Admit, Keep, Move, MoveInParts, Refuse};
     use Ailment::{LargePackets, Link, Starting, WrongData};
-    use Call::{Inspection, Leaderless, LeaderlessStream, Renewal, Request, Waiting, WaitingRenewal, Watch};
+    use Call::{Inspection, Leaderless, LeaderlessStream, OverdueRenewal, Renewal, Request, Waiting, WaitingRenewal, Watch};
     use Client::{Go, Java, Other};
 
     match (call, client, sickness.ailment, sickness.others_serve) {
@@ -98,6 +100,10 @@ pub fn decide(sickness: Sickness, client: Client, call: Call) -> Action {
         // On a slow link, the lease can end before the others have answered. So it also moves when the sickness begins.
         (WaitingRenewal { was_well: false, .. }, _,       _,            false) => Keep,
         (WaitingRenewal { has_token, .. },     _,         _,            _)     => decide(sickness, client, Renewal { has_token }),
+
+        // Small segments have not helped it. After other ailments, the answer may just be slow, and would be lost.
+        (OverdueRenewal { has_token },         _,         LargePackets, true)  => decide(Sickness { ailment: Link, ..sickness }, client, Renewal { has_token }),
+        (OverdueRenewal { .. },                _,         _,            _)     => Keep,
     }
 }
 
@@ -172,6 +178,26 @@ mod tests {
                 }
                 assert!(ailment == WrongData || action(Client::Other) == Action::Keep);
             }
+        }
+    }
+
+    #[test]
+    fn overdue_renewal_moves_only_for_lost_packets_and_if_its_client_can_move() {
+        let sick = |ailment, others_serve| Sickness { ailment, others_serve };
+        let cases = [
+            (sick(Ailment::LargePackets, true), Client::Go, false, Action::Move),
+            (sick(Ailment::LargePackets, true), Client::Go, true, Action::Keep),
+            (sick(Ailment::LargePackets, true), Client::Java, false, Action::Keep),
+            (sick(Ailment::LargePackets, true), Client::Other, false, Action::Keep),
+            (sick(Ailment::LargePackets, false), Client::Go, false, Action::Keep),
+            (sick(Ailment::Behind, true), Client::Go, false, Action::Keep),
+        ];
+        for (sickness, client, has_token, expected) in cases {
+            assert_eq!(
+                decide(sickness, client, Call::OverdueRenewal { has_token }),
+                expected,
+                "{sickness:?} {client:?}"
+            );
         }
     }
 }

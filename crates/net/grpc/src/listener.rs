@@ -207,6 +207,19 @@ pub fn set_user_timeout(_: impl AsFd, _: Duration) -> io::Result<()> {
     Ok(())
 }
 
+/// Limits the TCP segments in both directions to a size that passes any tunnel. It has no effect on an open connection.
+/// A socket that refuses the option keeps its full segments.
+#[cfg(target_os = "linux")]
+pub fn limit_segments(socket: &TcpSocket) {
+    /// With all headers, that is well below the 1,280 bytes that each link of IPv6 must carry.
+    const SEGMENT_BYTES: u32 = 1000;
+    let _ = nix::sys::socket::setsockopt(socket, nix::sys::socket::sockopt::TcpMaxSeg, &SEGMENT_BYTES);
+}
+
+/// Only Linux lets a socket choose its segments before it connects.
+#[cfg(not(target_os = "linux"))]
+pub fn limit_segments(_: &TcpSocket) {}
+
 /// Replaces an existing socket file, as etcd does.
 fn bind_unix(path: &str) -> Result<Listener, OpError> {
     if let Err(e) = std::fs::remove_file(path)
@@ -403,6 +416,22 @@ mod tests {
             assert_eq!(sockopt::tcp_user_timeout(&socket).expect("the limit"), after_ms);
             assert!(sockopt::socket_keepalive(&socket).expect("the option"));
             assert_eq!(sockopt::tcp_keepidle(&socket).expect("the time"), KEEPALIVE_IDLE);
+        }
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn limited_segments_are_small_in_both_directions() {
+        use nix::sys::socket::{getsockopt, sockopt::TcpMaxSeg};
+
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a listener");
+        let socket = TcpSocket::new_v4().expect("a socket");
+        limit_segments(&socket);
+        let dialed = socket.connect(listener.local_addr().expect("a port")).await.expect("a connection");
+        let (accepted, _) = listener.accept().await.expect("a connection");
+
+        for end in [dialed, accepted] {
+            assert!(getsockopt(&end, TcpMaxSeg).expect("the size") <= 1000);
         }
     }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use link::{Link, Observation, Route};
+use link::{LargePackets, Link, Observation, Route};
 use raft::Message;
 
 use super::network::Network;
@@ -112,14 +112,14 @@ impl Transport {
 
     /// Returns whether only small requests reach the peer, or `None` if the link is too slow to tell.
     pub fn check_link(&mut self, from: u64, to: u64, network: &Network) -> Option<bool> {
-        let contact = &mut self.sides(from, to).0.link.as_mut()?.contact;
+        let link = self.sides(from, to).0.link.as_mut()?;
         let is_cut = network.is_cut(from, to) || network.is_cut(to, from);
         let round_trip = Duration::from_millis(network.round_trip_ms(from, to));
-        if !is_cut && !contact.tries_large(round_trip, ELECTION_TIMEOUT) {
+        if !is_cut && !link.contact.tries_large(round_trip, ELECTION_TIMEOUT) {
             return None;
         }
         let loses_large = !is_cut && network.loses_large.contains(&(from, to));
-        contact.checked(loses_large);
+        link.checked(if loses_large { LargePackets::Lost } else { LargePackets::Pass });
         Some(loses_large)
     }
 

@@ -302,6 +302,7 @@ fn peer_dependencies(
             installing: tokio::sync::Mutex::default(),
         },
         hub: hub.clone(),
+        election_timeout: Duration::from_millis(config.election_ms),
         failover: FailureDetector::new(config, leadership),
         raft: raft.clone(),
         store: store.clone(),

@@ -94,6 +94,7 @@ pub struct Dialer {
     local_address: Option<IpAddr>,
     timeout: Duration,
     read_timeout: Duration,
+    has_small_segments: bool,
     /// Idle connections, by URL.
     idle: Arc<Pool<Body>>,
     /// The hosts, with their ports, to which the last attempt to connect has failed.
@@ -147,6 +148,7 @@ impl Dialer {
             local_address: choose_local_address(config),
             timeout: Duration::from_millis(1000 + config.election_ms),
             read_timeout: config.raft_read_timeout,
+            has_small_segments: false,
             idle: Arc::new(Pool::new(IDLE_MAX, IDLE_TIMEOUT)),
             unreachable: Arc::default(),
             permitted: Arc::default(),
@@ -165,11 +167,18 @@ impl Dialer {
         }
     }
 
-    /// Returns a dialer for requests that come by the thousand. It has connections of its own, and opens them gradually.
+    /// Returns a dialer whose connections pass a link that loses large packets. It has connections of its own.
     #[must_use]
-    pub fn for_bursts(&self) -> Dialer {
+    pub(super) fn with_small_segments(&self) -> Dialer {
+        Dialer { has_small_segments: true, idle: Arc::new(Pool::new(IDLE_MAX, IDLE_TIMEOUT)), ..self.clone() }
+    }
+
+    /// Returns a dialer for the renewals of leases. They cannot wait for a check of the link, so they always have small
+    /// segments. They come by the thousand, so the dialer opens its connections gradually.
+    #[must_use]
+    pub fn for_renewals(&self) -> Dialer {
         let pool = Pool::new(IDLE_MAX, IDLE_TIMEOUT).with_openings_per_second(BURST_OPENINGS_PER_SECOND);
-        Dialer { idle: Arc::new(pool), ..self.clone() }
+        Dialer { has_small_segments: true, idle: Arc::new(pool), ..self.clone() }
     }
 
     /// Moves the URLs of a member that could not be reached to the end, so that a burst does not queue up for them.
@@ -202,8 +211,7 @@ impl Dialer {
                     socket.map_err(|_| Error::Timeout)?.map_err(|e| Error::Dial("unix", url.host, e))?;
                 return Ok((Box::new(socket) as Box<dyn Stream>, Host(None)));
             }
-            let dialed =
-                tokio::time::timeout(self.timeout, dial(&url.host, self.local_address, send_timeout)).await;
+            let dialed = tokio::time::timeout(self.timeout, self.dial(&url.host, send_timeout)).await;
             if matches!(dialed, Ok(Ok(_))) {
                 self.unreachable.lock().remove(&url.host);
             } else {
@@ -229,7 +237,16 @@ impl Dialer {
 
     /// Makes a TCP handshake, and closes the connection.
     pub(super) async fn knock(&self, address: std::net::SocketAddr) -> std::io::Result<()> {
-        dial(&address.to_string(), self.local_address, None).await.map(drop)
+        self.dial(&address.to_string(), None).await.map(drop)
+    }
+
+    async fn dial(&self, host: &str, send_timeout: Option<Duration>) -> std::io::Result<TcpStream> {
+        let prepare = if self.has_small_segments { grpc::listener::limit_segments } else { |_: &_| () };
+        let socket = nonblocking::net::connect_with(host, self.local_address, prepare).await?;
+        if let Some(timeout) = send_timeout {
+            grpc::listener::set_user_timeout(&socket, timeout)?;
+        }
+        Ok(socket)
     }
 
     /// Sends a request over a new connection, and returns the response while its body may still be arriving. The
@@ -312,18 +329,6 @@ fn choose_local_address(config: &Config) -> Option<IpAddr> {
         ),
     }
     address
-}
-
-async fn dial(
-    host: &str,
-    local: Option<IpAddr>,
-    send_timeout: Option<Duration>,
-) -> std::io::Result<TcpStream> {
-    let socket = nonblocking::net::connect(host, local).await?;
-    if let Some(timeout) = send_timeout {
-        grpc::listener::set_user_timeout(&socket, timeout)?;
-    }
-    Ok(socket)
 }
 
 /// Reads a whole body. Fails if it is longer than `max` bytes.

@@ -13,6 +13,7 @@ pub mod client;
 pub mod codec;
 mod failure_detector;
 pub mod identity;
+mod link_check;
 mod peer_state;
 mod pipeline;
 mod prefix_reads;
@@ -77,6 +78,8 @@ pub struct Dependencies {
     pub addresses: Addresses,
     /// Directory for received snapshots.
     pub files: snapshot::Files,
+    /// `--election-timeout`
+    pub election_timeout: Duration,
     /// Starts early elections, unless they are turned off.
     pub failover: Option<FailureDetector>,
     /// Steps the node with received messages.
@@ -97,6 +100,8 @@ pub struct Dependencies {
 
 struct Shared {
     deps: Dependencies,
+    /// For the peers to which large packets are lost.
+    small_dialer: Dialer,
     incarnation: u64,
     table: RwLock<BTreeMap<MemberId, Arc<Peer>>>,
     entries: Mutex<LastEntries>,
@@ -129,6 +134,7 @@ impl Peers {
     /// Starts to exchange messages with `members`.
     pub fn start(deps: Dependencies, members: &Members) -> Peers {
         let peers = Peers(Arc::new(Shared {
+            small_dialer: deps.dialer.with_small_segments(),
             deps,
             incarnation: rand::random(),
             table: RwLock::default(),
@@ -181,6 +187,11 @@ impl Peers {
     /// Returns the dialer for connections to other members.
     pub fn dialer(&self) -> &Dialer {
         &self.0.deps.dialer
+    }
+
+    /// Returns the dialer for Raft's connections to `peer`.
+    fn dialer_for(&self, peer: &Peer) -> &Dialer {
+        if peer.needs_small_segments() { &self.0.small_dialer } else { self.dialer() }
     }
 
     /// Returns for how long early elections are paused, after one that was needless.
@@ -401,8 +412,8 @@ impl Outbox for Peers {
         self.get(peer).map_or(0, |peer| peer.link.lock().contact.received_parts)
     }
 
-    fn check_link(&self, peer: MemberId, election_timeout: Duration) {
-        self.spawn(probe::check_link(self.clone(), peer, election_timeout));
+    fn check_link(&self, peer: MemberId) {
+        link_check::start_for_node(self, peer);
     }
 
     fn send(&mut self, messages: Vec<Message>) {

@@ -1,5 +1,6 @@
 //! Another member of the cluster: its URLs, its [`Link`], and the tasks that carry out what the link decides.
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 use std::task::Waker;
 use std::time::{Duration, Instant};
@@ -74,6 +75,8 @@ pub struct Peer {
     pub(super) lanes: [Notify; 2],
     /// Locked during a check of the link.
     pub(super) link_check: tokio::sync::Mutex<()>,
+    /// Whether the node waits for the result of such a check.
+    pub(super) is_check_awaited: AtomicBool,
     /// How many snapshots for the member have failed in a row, and when the last one did.
     pub(super) failed_snapshots: Mutex<Option<(u32, Instant)>>,
     /// Why the last attempt to open a stream has failed, if TLS is the cause.
@@ -101,6 +104,7 @@ impl Peer {
             start: Instant::now(),
             lanes: Default::default(),
             link_check: tokio::sync::Mutex::default(),
+            is_check_awaited: AtomicBool::new(false),
             failed_snapshots: Mutex::default(),
             tls_failure: Mutex::default(),
             tasks: Mutex::default(),
@@ -212,6 +216,11 @@ impl Peer {
     /// Returns the time for the link.
     pub(super) fn now(&self) -> Duration {
         self.start.elapsed()
+    }
+
+    /// Returns whether new connections to the member must limit their TCP segments.
+    pub(super) fn needs_small_segments(&self) -> bool {
+        self.link.lock().needs_small_segments()
     }
 
     /// Returns what the failure detector judges the member by.

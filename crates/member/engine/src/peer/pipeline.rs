@@ -58,7 +58,7 @@ async fn reconnect(peers: &Peers, peer: &Peer, url: &str) {
     };
     tokio::select! {
         () = doubt => {}
-        has_succeeded = peers.dialer().reconnect(url) => peer.link.lock().reconnected(has_succeeded, peer.now()),
+        has_succeeded = peers.dialer_for(peer).reconnect(url) => peer.link.lock().reconnected(has_succeeded, peer.now()),
     }
 }
 
@@ -66,7 +66,7 @@ async fn post(peers: &Peers, peer: &Peer, message: &Message, url: &str) -> Resul
     let body = Bytes::from(codec::encode_message(message));
     let len = body.len() as u64;
     let request = request(peers, "/raft", "application/protobuf", body);
-    let response = peers.dialer().request(url, request, RESPONSE_BYTES_MAX, TIMEOUT).await;
+    let response = peers.dialer_for(peer).request(url, request, RESPONSE_BYTES_MAX, TIMEOUT).await;
     let response = response.map_err(|error| error.to_string())?;
     check_response(peers, peer, response.status(), response.body())?;
     peer.sent_bytes.add(len);

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use http::{Request, StatusCode};
 
 use super::client::PROBE_BYTES_MAX;
-use super::{Peer, Peers};
+use super::{Peer, Peers, link_check};
 use logging as log;
 
 /// Pause between two probes.
@@ -16,56 +16,6 @@ const INTERVAL: Duration = Duration::from_secs(4);
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 /// A larger difference between the clocks of two members is logged.
 const CLOCK_DRIFT_MAX: Duration = Duration::from_secs(1);
-
-/// Paddings that exceed a usual packet, and a jumbo frame.
-const PADDING_BYTES: [usize; 2] = [1500, 10_000];
-
-/// On a link that is only slow, the large request takes at most this multiple of the time of the small one.
-const PADDED_FACTOR_MAX: u32 = 20;
-
-/// Reports with [`node::Input::LinkChecked`] whether a small request reaches the peer and a large one does not.
-pub(super) async fn check_link(peers: Peers, id: raft::MemberId, election_timeout: Duration) {
-    let Some(peer) = peers.get(id) else { return };
-    let (Ok(_running), url) = (peer.link_check.try_lock(), peer.url()) else { return };
-    let times_out = async |bytes, timeout| {
-        // Unlike a body, a header must arrive before any response.
-        let request = Request::get("/raft/probing").header("x-padding", "x".repeat(bytes)).body(Bytes::new());
-        let response = peers.dialer().request(&url, request.unwrap_or_default(), PROBE_BYTES_MAX, timeout);
-        response.await.is_err_and(|error| error.is_timeout())
-    };
-    let idle_time = peer.link.lock().contact.idle_time(election_timeout);
-    let (mut start, quick, mut loses_large) = (Instant::now(), election_timeout / 2, false);
-    if times_out(1, election_timeout).await {
-        if may_fail_in_handshake(&peers, &url, quick).await {
-            return;
-        }
-    } else {
-        if !peer.link.lock().contact.tries_large(start.elapsed(), election_timeout) {
-            return;
-        }
-        for bytes in PADDING_BYTES {
-            let timeout = election_timeout
-                + std::mem::replace(&mut start, Instant::now()).elapsed() * PADDED_FACTOR_MAX;
-            // A link that is cut meanwhile fails the last request too.
-            loses_large = times_out(bytes, timeout).await
-                && (!times_out(1, quick).await
-                    || (may_fail_in_handshake(&peers, &url, idle_time).await
-                        && peer.link.lock().contact.silence(peer.now()) < quick));
-            if loses_large || !peer.link.lock().contact.tries_large(start.elapsed(), election_timeout) {
-                break;
-            }
-        }
-    }
-    peer.link.lock().contact.checked(loses_large);
-    peers.input(node::Input::LinkChecked { peer: id, loses_large });
-}
-
-/// Returns whether the peer uses TLS and accepts a TCP connection in time. The handshake has large packets, so even a
-/// small request needs them on a new connection.
-async fn may_fail_in_handshake(peers: &Peers, url: &str, timeout: Duration) -> bool {
-    let Some(plain) = url.strip_prefix("https://").map(|host| format!("http://{host}")) else { return false };
-    matches!(tokio::time::timeout(timeout, peers.dialer().connect(&plain, None)).await, Ok(Ok(_)))
-}
 
 /// Returns to the stored URLs of a peer if `--initial-cluster` has outdated ones. The member there must know the present URLs
 /// of this one, which the original of a copied cluster does not.
@@ -107,6 +57,10 @@ pub(super) async fn run(peers: Peers, peer: Arc<Peer>) {
     loop {
         tokio::time::sleep(INTERVAL).await;
         try_stored_urls(&peers, &peer).await;
+        if peer.needs_small_segments() {
+            link_check::start(&peers, &peer);
+        }
+
         for url in peer.urls().iter() {
             let (start, sent) = (Instant::now(), SystemTime::now());
             let request = Request::get("/raft/probing").body(Bytes::new()).unwrap_or_default();

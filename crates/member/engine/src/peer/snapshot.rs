@@ -179,7 +179,7 @@ impl Peers {
         };
         let request = pipeline::request(self, "/raft/snapshot", "application/octet-stream", outgoing);
         let exchange = async {
-            let response = self.dialer().send(url, request).await?;
+            let response = self.dialer_for(peer).send(url, request).await?;
             let status = response.status();
             Ok::<_, client::Error>((status, client::collect(response.into_body(), RESPONSE_BYTES_MAX).await?))
         };

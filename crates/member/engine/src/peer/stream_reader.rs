@@ -36,6 +36,8 @@ enum Error {
     Removed,
     #[error("unsupported stream type")]
     Version,
+    #[error("large packets pass again, so the stream is reopened with full segments")]
+    Widened,
     #[error("EOF")]
     Ended,
 }
@@ -71,12 +73,13 @@ pub(super) async fn run(peers: Peers, peer: Arc<Peer>, kind: Kind) {
     );
     loop {
         let url = peer.url();
+        let has_small_segments = peer.needs_small_segments();
         let dialed = dial(&peers, &peer, kind, &url).await;
         peer.dialed(&url, if let Err(Error::Client(error)) = &dialed { Some(error) } else { None });
         let error = match dialed {
             Ok(body) => {
                 log_stream(kind, local, remote, None);
-                let error = read(&peers, &peer, kind, body).await;
+                let error = read(&peers, &peer, kind, body, has_small_segments).await;
                 // A message on the other stream would refute the evidence, although it was sent earlier.
                 let was_last = peer.link.lock().contact.stream_closed();
                 if was_last
@@ -146,7 +149,7 @@ async fn dial(peers: &Peers, peer: &Peer, kind: Kind, url: &str) -> Result<Incom
         request.headers_mut().insert(identity::RAFT_TO, to);
     }
     let timeout = peers.dialer().read_timeout();
-    let response = tokio::time::timeout(timeout, peers.dialer().send(url, request)).await;
+    let response = tokio::time::timeout(timeout, peers.dialer_for(peer).send(url, request)).await;
     let response = response.map_err(|_| client::Error::Timeout)??;
     match response.status() {
         StatusCode::OK if identity::header_str(response.headers(), identity::SERVER_VERSION).is_empty() => {
@@ -190,7 +193,7 @@ fn log_refusal(own: &identity::Identity, remote: MemberId, remote_cluster: &str,
 }
 
 /// Reads messages until the stream ends.
-async fn read(peers: &Peers, peer: &Peer, kind: Kind, mut body: Incoming) -> Error {
+async fn read(peers: &Peers, peer: &Peer, kind: Kind, mut body: Incoming, has_small_segments: bool) -> Error {
     let (mut decoder, mut received) = (Decoder::new(kind, peers.identity().id, peer.id), Vec::new());
     // The timeout runs in two halves, so that a pause of this process does not pass for silence of the peer.
     let (half, mut is_second_half) = (peers.dialer().read_timeout() / 2, false);
@@ -231,6 +234,10 @@ async fn read(peers: &Peers, peer: &Peer, kind: Kind, mut body: Incoming) -> Err
         peers.receive_all(&mut received);
         if let Some(error) = malformed {
             return error.into();
+        }
+        // Raft repeats the appends that are lost with their stream. Nobody would repeat the proposals of the other one.
+        if has_small_segments && kind == Kind::MsgApp && !peer.needs_small_segments() {
+            return Error::Widened;
         }
     }
 }

@@ -367,7 +367,7 @@ impl Raft {
                     self.failure.record(|log_status| log_status.has_only_copy = has_only_copy)
                 }
                 Work::Loss(loss) => self.failure.record(|log_status| log_status.loss = loss),
-                Work::CheckLink(peer) => self.outbox.check_link(peer, self.election_timeout),
+                Work::CheckLink(peer) => self.outbox.check_link(peer),
                 Work::Send(messages) => self.outbox.send(messages),
                 Work::Persist { job, inline } => match self.log.try_lock().filter(|_| inline) {
                     Some(mut log) => {

@@ -21,7 +21,7 @@ pub trait Outbox: Send {
     fn send(&mut self, messages: Vec<Message>);
 
     /// Starts a [`replica::Work::CheckLink`].
-    fn check_link(&self, peer: raft::MemberId, election_timeout: std::time::Duration);
+    fn check_link(&self, peer: raft::MemberId);
 
     /// Returns the count for [`node::Input::Receiving`].
     fn received_parts(&self, peer: raft::MemberId) -> u64;

@@ -50,7 +50,7 @@ impl Forwarder {
     pub fn new(engine: Arc<Engine>) -> Forwarder {
         let singles_max = engine::resources::connection_limits().map_or(1, |limits| limits.to_leader());
         Forwarder(Arc::new(Shared {
-            dialer: engine.peers().dialer().for_bursts(),
+            dialer: engine.peers().dialer().for_renewals(),
             engine,
             queue: Mutex::default(),
             singles: Arc::new(Semaphore::new(singles_max)),
@@ -95,7 +95,7 @@ impl Forwarder {
         renewal.await.ok()?
     }
 
-    /// Returns the dialer for requests about single leases.
+    /// Returns the dialer for requests about leases.
     pub fn dialer(&self) -> &Dialer {
         &self.0.dialer
     }
@@ -133,11 +133,12 @@ impl Forwarder {
 
     async fn send_batches(self) {
         let engine = &*self.0.engine;
+        let dialer = self.dialer();
         while let Some(parts) = self.next_batch() {
             let term = engine.leadership().soft_state().term;
             let ids = &Vec::from_iter(parts.iter().flat_map(|(ids, _)| ids).copied());
             let ask = |urls: Vec<String>| async move {
-                rpc_client::renew_all(engine.peers().dialer(), &urls, ids, engine.request_timeout()).await
+                rpc_client::renew_all(dialer, &urls, ids, engine.request_timeout()).await
             };
             // An earlier batch may have been refused while these parts waited.
             let takes_batches = self.0.unbatched_term.load(Relaxed) != term.0;

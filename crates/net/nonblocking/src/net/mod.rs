@@ -27,7 +27,25 @@ const FALLBACK_DELAY: Duration = Duration::from_millis(300);
 /// # Errors
 /// The host cannot be resolved, or all its addresses fail. The error is that of the first failure.
 pub fn connect(address: &str, local: Option<IpAddr>) -> BoxFuture<'_, io::Result<TcpStream>> {
-    Box::pin(async move { connect_any(dial_order(address, local).await?, local).await })
+    connect_with(address, local, |_| ())
+}
+
+/// Like [`connect`], but passes each socket to `prepare` before it connects.
+///
+/// # Errors
+/// As for [`connect`].
+pub fn connect_with(
+    address: &str,
+    local: Option<IpAddr>,
+    prepare: fn(&TcpSocket),
+) -> BoxFuture<'_, io::Result<TcpStream>> {
+    Box::pin(async move {
+        let addresses = dial_order(address, local).await?;
+        first_success(
+            addresses.into_iter().map(|address| connect_prepared(address, local, prepare)).collect(),
+        )
+        .await
+    })
 }
 
 /// Returns the addresses of `host:port` that have the family of `local`, in the order in which to dial them.
@@ -77,8 +95,7 @@ fn sort(addresses: &mut [SocketAddr]) {
     }
 }
 
-async fn connect_any(addresses: Vec<SocketAddr>, local: Option<IpAddr>) -> io::Result<TcpStream> {
-    let attempts = addresses.into_iter().map(|address| connect_one(address, local)).collect();
+async fn first_success(attempts: Vec<impl Future<Output = io::Result<TcpStream>>>) -> io::Result<TcpStream> {
     let mut results = std::pin::pin!(race(attempts));
     let mut failure = None;
     while let Some(result) = results.next().await {
@@ -95,8 +112,17 @@ async fn connect_any(addresses: Vec<SocketAddr>, local: Option<IpAddr>) -> io::R
 /// # Errors
 /// The operating system reports a failure.
 pub async fn connect_one(address: SocketAddr, local: Option<IpAddr>) -> io::Result<TcpStream> {
+    connect_prepared(address, local, |_| ()).await
+}
+
+async fn connect_prepared(
+    address: SocketAddr,
+    local: Option<IpAddr>,
+    prepare: fn(&TcpSocket),
+) -> io::Result<TcpStream> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     socket.set_nodelay(true)?;
+    prepare(&socket);
     if let Some(local) = local {
         socket.bind(SocketAddr::new(local, 0))?;
     }
@@ -188,7 +214,8 @@ mod tests {
         let _queued = TcpStream::connect(silent.local_addr().unwrap()).await.unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addresses = [&silent, &listener].map(|listener| listener.local_addr().unwrap());
-        let socket = tokio::time::timeout(Duration::from_secs(30), connect_any(addresses.into(), None)).await;
+        let attempts = addresses.map(|address| connect_one(address, None)).into();
+        let socket = tokio::time::timeout(Duration::from_secs(30), first_success(attempts)).await;
         assert_eq!(socket.unwrap().unwrap().peer_addr().unwrap(), addresses[1]);
     }
 }

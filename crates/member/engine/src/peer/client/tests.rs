@@ -152,7 +152,7 @@ async fn burst_of_requests_reuses_connections() {
             });
         }
     });
-    let dialer = Dialer::new(&Config { election_ms: 50_000, ..Config::default() }).unwrap().for_bursts();
+    let dialer = Dialer::new(&Config { election_ms: 50_000, ..Config::default() }).unwrap().for_renewals();
     let mut requests = tokio::task::JoinSet::new();
     for _ in 0..400 {
         let (dialer, url) = (dialer.clone(), url.clone());
@@ -167,7 +167,7 @@ async fn burst_of_requests_reuses_connections() {
 
 #[tokio::test(start_paused = true)]
 async fn slow_handshakes_do_not_lower_the_rate_of_new_connections() {
-    let dialer = Dialer::new(&Config::default()).unwrap().for_bursts();
+    let dialer = Dialer::new(&Config::default()).unwrap().for_renewals();
     let dialed = std::cell::Cell::new(0);
     let requests = (0..500).map(|_| {
         let dial = async {
@@ -182,7 +182,7 @@ async fn slow_handshakes_do_not_lower_the_rate_of_new_connections() {
 
 #[tokio::test(start_paused = true)]
 async fn burst_to_a_closed_port_fails_without_waiting() {
-    let dialer = Dialer::new(&Config::default()).unwrap().for_bursts();
+    let dialer = Dialer::new(&Config::default()).unwrap().for_renewals();
     let start = tokio::time::Instant::now();
     let refuse = async || {
         tokio::task::yield_now().await;

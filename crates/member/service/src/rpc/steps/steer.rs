@@ -359,6 +359,26 @@ impl Renewal {
 
 /// Waits until a renewal should go to another member. It needs only the link to the leader.
 pub async fn renewal_moves(call: &Call, renewal: Renewal) -> Status {
+    tokio::select! {
+        status = renewal_loses_link(call, renewal) => status,
+        status = renewal_is_overdue(call, renewal) => status,
+    }
+}
+
+async fn renewal_is_overdue(call: &Call, renewal: Renewal) -> Status {
+    tokio::time::sleep(election_timeout(&call.member) * STREAM_TIMEOUTS).await;
+    let asked = Asked::OverdueRenewal { has_token: call.token().is_some() };
+    let mut changes = call.member.leadership().subscribe_sickness();
+    loop {
+        if let Some(status) = move_renewal(call, renewal, asked) {
+            return status;
+        }
+        // The member owns the sender, so the wait cannot fail.
+        let _ = changes.changed().await;
+    }
+}
+
+async fn renewal_loses_link(call: &Call, renewal: Renewal) -> Status {
     let mut changes = call.member.leadership().subscribe_sickness();
     let ailment = changes.borrow().map(|sickness| sickness.ailment);
     if ailment == Some(Ailment::Link) {
@@ -380,10 +400,13 @@ pub async fn renewal_moves(call: &Call, renewal: Renewal) -> Status {
 /// Returns the error that moves a renewal, if the link to the leader is down and the client can move. A renewal that
 /// keeps coming back gets the error of Go etcd, after the same time. The next call has all that time again.
 pub fn refuse_renewal(call: &Call, renewal: Renewal) -> Option<Status> {
+    move_renewal(call, renewal, Asked::Renewal { has_token: call.token().is_some() })
+}
+
+fn move_renewal(call: &Call, renewal: Renewal, asked: Asked) -> Option<Status> {
     let member = &call.member;
     let sickness = member.leadership().sickness()?;
     let library = library_of(&call.head, call.uses_gateway);
-    let asked = Asked::Renewal { has_token: call.token().is_some() };
     if decide(sickness, library, asked) != Action::Move {
         return None;
     }
