@@ -13,8 +13,8 @@
 //! because it only decides when an ordinary pre-vote starts. It costs nothing unless a quorum has it, since no other
 //! voter then grants that pre-vote. So a blip at one follower is no reason to distrust anything.
 //!
-//! An election was *needless* if the same process of the old leader returns within the election timeout, since nobody
-//! would have campaigned without the evidence. That kind of evidence then counts for nothing during a pause.
+//! An election was *needless* if the same process of the old leader returns within the election timeout and stays, since
+//! nobody would have campaigned without the evidence. That kind of evidence then counts for nothing during a pause.
 //!
 //! The caller supplies the clock and makes the handshakes. Times count from any fixed moment.
 
@@ -204,16 +204,18 @@ impl Detector {
         leader: &Observation,
     ) -> Review {
         let is_same_process = !leader.incarnation.is_empty() && leader.incarnation == suspicion.incarnation;
-        let is_heard = leader.has_stream && suspicion.raised_at + leader.silence < now;
-        suspicion.has_returned |= is_same_process && is_heard && now <= suspicion.timeout_at;
+        let is_connected = is_same_process && leader.has_stream;
+        let is_heard = suspicion.raised_at + leader.silence < now;
+        suspicion.has_returned |= is_connected && is_heard && now <= suspicion.timeout_at;
 
-        match (suspicion.has_returned, has_term_changed) {
-            (true, true) => self.pause(now, suspicion.evidence),
-            _ if now >= suspicion.raised_at + self.election_timeout => Review::Over,
-            (false, false) => Review::Campaign,
-            // The leader may still return, or the others may still elect another.
-            (false, true) | (true, false) => Review::Wait,
+        if now < suspicion.raised_at + self.election_timeout {
+            return if suspicion.has_returned || has_term_changed { Review::Wait } else { Review::Campaign };
         }
+        // The kernel of a killed leader may still deliver its queued bytes, but then closes the stream.
+        if has_term_changed && suspicion.has_returned && is_connected {
+            return self.pause(now, suspicion.evidence);
+        }
+        Review::Over
     }
 
     fn suspect(&self, now: Duration, evidence: Evidence, leader: &Observation) -> Option<Suspicion> {

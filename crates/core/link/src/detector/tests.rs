@@ -86,16 +86,22 @@ fn only_a_needless_election_pauses_and_only_its_kind_of_evidence() {
 }
 
 #[test]
-fn leader_that_has_restarted_was_gone() {
-    let mut detector = detector();
-    let mut suspicion =
-        detector.judge_refusal(START, &Observation { has_stream: false, ..silent_for(0) }).unwrap();
+fn leader_that_was_killed_or_has_restarted_was_gone() {
     let restarted = Observation { incarnation: "2".into(), ..silent_for(0) };
-    assert_eq!(detector.review(START + ms(300), &mut suspicion, true, &restarted), Review::Wait);
-    assert_eq!(
-        detector.review(START + ms(320), &mut suspicion, true, &silent_for(0)),
-        Review::Needless(FIRST_PAUSE)
-    );
+    let closed = Observation { has_stream: false, ..silent_for(0) };
+    let cases = [
+        (silent_for(0), silent_for(0), Review::Needless(FIRST_PAUSE)),
+        (restarted.clone(), restarted.clone(), Review::Over),
+        // These first bytes had waited in the kernel.
+        (silent_for(0), closed.clone(), Review::Over),
+        (silent_for(0), restarted, Review::Over),
+    ];
+    for (first, last, expected) in cases {
+        let mut detector = detector();
+        let mut suspicion = detector.judge_refusal(START, &closed).unwrap();
+        assert_eq!(detector.review(START + ms(300), &mut suspicion, true, &first), Review::Wait);
+        assert_eq!(detector.review(START + ms(1000), &mut suspicion, true, &last), expected);
+    }
 }
 
 #[test]
@@ -106,6 +112,6 @@ fn pause_doubles_with_each_needless_election_and_halves_with_each_quiet_hour() {
         now += Duration::from_mins(quiet_minutes);
         let pause = Duration::from_mins(expected_minutes);
         assert_eq!(outage(&mut detector, now, 550, true), Some(Review::Needless(pause)));
-        now += pause;
+        now += pause + ms(2000);
     }
 }
