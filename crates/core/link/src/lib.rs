@@ -100,14 +100,6 @@ impl<W: Default> Link<W> {
         Route::Request(lane)
     }
 
-    /// Queues a message that only Balsa understands, and that is not worth a wait.
-    pub fn send_hint(&mut self, message: Message) {
-        let streams = &mut self.streams[Kind::Message as usize];
-        if self.contact.is_balsa() && streams.is_short() {
-            let _ = streams.push(message);
-        }
-    }
-
     /// Returns whether the peer may have given up the stream that would get a proposal.
     pub fn is_in_doubt(&self, now: Duration) -> bool {
         self.streams[Kind::Message as usize].open.len() > 1 || self.contact.was_silent(now)

@@ -109,11 +109,6 @@ impl<W: Default> Streams<W> {
         self.open.iter().rposition(|stream| stream.is_from_peer_host).or(self.open.len().checked_sub(1))
     }
 
-    /// Returns whether so few messages wait that one more does not matter to the others.
-    pub fn is_short(&self) -> bool {
-        self.open.iter().all(|stream| stream.waiting.len() < WAITING_MAX / 16)
-    }
-
     /// Adds a stream, and returns its number. It starts with the messages that wait for the oldest one of its group, which
     /// gives up its proposals. Ends the other streams of that group.
     pub fn attach(&mut self, is_from_peer_host: bool) -> u64 {

@@ -10,7 +10,7 @@ use crate::ledger::Ledger;
 use crate::model::Change;
 
 /// Start of a watched range. Each read counts as a read of this prefix.
-pub(crate) const PREFIX: &[u8] = b"b";
+const PREFIX: &[u8] = b"b";
 
 /// A watcher with its own stream.
 struct Watcher {

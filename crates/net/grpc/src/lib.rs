@@ -50,3 +50,7 @@ impl MessageCounter for () {
 
     fn count_sent(&self, _: usize, _: usize) {}
 }
+
+/// Metadata with which a watch stream declines the extra notifications after a progress request. A proxy sends it, because
+/// it could not tell those from the periodic ones, which all its clients get.
+pub const NO_EXTRA_PROGRESS: &str = "balsa-no-extra-progress";

@@ -201,3 +201,29 @@ async fn watch_tries_the_other_members_before_its_client_hears_of_a_missing_lead
     let (_, response) = Stream::open(proxy.port, None, watch_of("k")).await;
     assert!(response.created);
 }
+
+#[tokio::test]
+async fn progress_request_brings_extra_notifications_only_to_its_own_stream() {
+    let setup = Setup::start(&[]);
+    let client = setup.proxy.client().await;
+    for port in [setup.member.ports.client, setup.proxy.port] {
+        let quiet = || WatchCreateRequest { progress_notify: true, ..watch_of("quiet") };
+        let (mut requester, _) = Stream::open(port, None, quiet()).await;
+        let (mut bystander, _) = Stream::open(port, None, quiet()).await;
+
+        // On a busy machine, the write can miss the time after a request.
+        eventually_async("an extra notification", async || {
+            let mut response = requester.ask(RequestUnion::ProgressRequest(WatchProgressRequest {})).await;
+            let revision = put(&client, "other", "").await;
+            if response.watch_id < 0 {
+                let next = tokio::time::timeout(std::time::Duration::from_secs(1), requester.next()).await;
+                response = next.unwrap_or(response);
+            }
+            response.watch_id == 0 && (revision - 1..=revision).contains(&response.header.unwrap().revision)
+        })
+        .await;
+
+        put(&client, "quiet", "").await;
+        assert_eq!(bystander.next().await.events.len(), 1);
+    }
+}

@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
 use super::catch_up::Order;
+use super::extra_progress::ExtraProgress;
 use super::huge_revision::{HugeRevision, Part};
 use super::key_search::KeySearch;
 use super::range_map::RangeMap;
@@ -70,8 +71,7 @@ pub struct WatchHub {
     pub(super) ready: Vec<StreamId>,
     /// Streams whose progress request has to wait for a later revision.
     progress_requests: BTreeSet<StreamId>,
-    /// Revision and prefix of the reads that [`WatchHub::progress_after_read`] has yet to answer.
-    pub(super) prefix_reads: BTreeSet<(i64, bytes::Bytes)>,
+    pub(super) extra_progress: ExtraProgress,
     /// Current limit for the outbox of each stream.
     pub(super) outbox_max: OutboxMax,
     /// The limit while there are few streams.
@@ -145,7 +145,7 @@ impl WatchHub {
             last_serial: 0,
             ready: Vec::new(),
             progress_requests: BTreeSet::new(),
-            prefix_reads: BTreeSet::new(),
+            extra_progress: ExtraProgress::default(),
             outbox_max,
             usual_max: outbox_max,
             burst_max: None,
@@ -572,7 +572,6 @@ impl WatchHub {
     /// revision.
     pub fn progress(&mut self, stream: StreamId, current_revision: i64) {
         let Some(slot) = self.streams.get_mut(&stream) else { return };
-        slot.requests_progress = true;
         let has_future = slot.future_starts.last().is_some_and(|(start, _)| *start > current_revision);
         if slot.watchers.is_empty() || !slot.lagging.is_empty() || has_future {
             return;
@@ -584,7 +583,6 @@ impl WatchHub {
 
     /// Responds to the progress requests that have waited for the hub's revision.
     fn answer_progress_requests(&mut self) {
-        self.answer_prefix_reads();
         for stream in std::mem::take(&mut self.progress_requests) {
             self.answer_progress_request(stream);
         }
@@ -601,6 +599,7 @@ impl WatchHub {
             self.progress_requests.insert(stream);
         } else if slot.lagging.is_empty() && !slot.is_full(self.outbox_max) {
             slot.requested_progress = None;
+            slot.answered_revision = revision;
             self.push(stream, -1, revision, Kind::Progress);
         }
     }
@@ -612,12 +611,9 @@ impl WatchHub {
         let Some(slot) = self.streams.get_mut(&stream) else { return };
         for (id, serial) in slot.watchers.clone() {
             let Some(watcher) = self.watchers.get_mut(&serial) else { continue };
-            let synced = matches!(watcher.state, State::Synced { .. }) && watcher.start_revision <= revision;
             if watcher.options.progress_notify
                 && watcher.is_idle
-                && synced
-                && slot.newest_header <= revision
-                && !slot.is_full(self.outbox_max)
+                && slot.admits_progress(watcher, revision, self.outbox_max)
                 && slot.push(id, revision, Kind::Progress)
             {
                 self.ready.push(stream);

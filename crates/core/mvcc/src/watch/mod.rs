@@ -1,12 +1,12 @@
 //! Watch streams: turns written revisions into watch responses.
 
 mod catch_up;
+mod extra_progress;
 mod hub;
 mod huge_revision;
 mod key_search;
 mod lagging_set;
 mod range_map;
-mod read_progress;
 mod records;
 mod response;
 mod round_robin_set;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use super::lagging_set::LaggingSet;
-use super::watcher::Serial;
+use super::watcher::{Serial, State, Watcher};
 use super::{EventList, Kind, WatchId, WatchOutput};
 
 /// Capacity of a stream's outbox. When it is exceeded, the watchers of the stream start to lag.
@@ -47,8 +47,8 @@ pub(super) struct Stream {
     oversized: RevisionLoad,
     /// The lagging watcher that waits for [`WatchHub::serve_reserved`](super::WatchHub::serve_reserved).
     pub awaits_memory: Option<Serial>,
-    /// Whether the client has ever sent a progress request.
-    pub requests_progress: bool,
+    /// The revision in the last answer to a progress request.
+    pub answered_revision: i64,
     /// Whether the stream is in [`WatchHub::ready`](super::WatchHub).
     is_ready: bool,
     /// Lagging watchers.
@@ -97,6 +97,13 @@ impl Stream {
             self.newest = RevisionLoad { revision, ..RevisionLoad::default() };
         }
         has_space
+    }
+
+    /// Returns whether `watcher` may be told that it has all events up to the hub's `revision`.
+    pub fn admits_progress(&self, watcher: &Watcher, revision: i64, max: OutboxMax) -> bool {
+        let has_all_events = matches!(watcher.state, State::Synced { .. });
+        let has_started = watcher.start_revision <= revision;
+        has_all_events && has_started && self.newest_header <= revision && !self.is_full(max)
     }
 
     /// Updates [`Stream::borrowed_bytes`], and `total` with it.

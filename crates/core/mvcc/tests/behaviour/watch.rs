@@ -13,6 +13,7 @@ use crate::fixture::{RandomKeys, Store, for_seeds, kv_of, long_tests_enabled};
 use crate::model::{Model, random_txn, within};
 
 mod damage;
+mod extra_progress;
 mod large;
 mod merge;
 mod quiet;

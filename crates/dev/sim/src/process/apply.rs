@@ -278,7 +278,13 @@ impl Process {
         if let Some(revision) = missed {
             self.hub.report_missed(revision);
         }
+        self.hub.send_extra_progress(self.watch_clock());
         Ok(format!("distribute the events of {} entries, missed {missed:?}", batches.len()))
+    }
+
+    /// Returns the time for the watch hub, for which each applied entry takes a millisecond.
+    pub(super) fn watch_clock(&self) -> std::time::Duration {
+        std::time::Duration::from_millis(self.applier.index().0)
     }
 
     /// Connects all watchers that are not connected to another member.

@@ -119,9 +119,8 @@ impl Process {
         let found = found.map_err(|error| format!("a read: {error}"))?;
         let kv = found.kvs.into_iter().next().map(KeyValue::decode).transpose();
         let kv = kv.map_err(|error| format!("a stored record: {error}"))?;
-        // The reads of other members can be ahead of this one.
-        let ahead = (id % 3).cast_signed();
-        self.hub.progress_after_read(Bytes::from_static(crate::watchers::PREFIX), found.revision + ahead);
+        // Kubernetes requests progress after such a read.
+        self.hub.request_extra_progress(mvcc::watch::StreamId(1 + id % 3), self.watch_clock());
         self.replies.push(Reply::Read { id, kv, revision: found.revision });
         Ok(format!("read {id} is served at {}", self.applier.index()))
     }

@@ -236,7 +236,7 @@ fn new_engine(
         version: crate::announced_version(&config),
         host: parts.host.clone(),
         peers: Peers::start(
-            peer_dependencies(parts, ids, consensus, &raft, &reader, &leadership, &hub),
+            peer_dependencies(parts, ids, consensus, &raft, &reader, &leadership),
             store.members(),
         ),
         raft,
@@ -276,7 +276,6 @@ fn peer_dependencies(
     raft: &Arc<raft::RaftHandle>,
     store: &StoreReader,
     leadership: &Arc<Leadership>,
-    hub: &Hub,
 ) -> Dependencies {
     let (config, removed) = (&parts.config, parts.removed.clone());
     // A rescue records no origin either, because the members that it has removed must get through to hear of that.
@@ -301,7 +300,6 @@ fn peer_dependencies(
             incoming: Transfers::new(snapshot::INCOMING_MAX),
             installing: tokio::sync::Mutex::default(),
         },
-        hub: hub.clone(),
         election_timeout: Duration::from_millis(config.election_ms),
         failover: FailureDetector::new(config, leadership),
         raft: raft.clone(),

@@ -16,7 +16,6 @@ pub mod identity;
 mod link_check;
 mod peer_state;
 mod pipeline;
-mod prefix_reads;
 mod probe;
 pub mod rpc_client;
 pub mod snapshot;
@@ -86,8 +85,6 @@ pub struct Dependencies {
     pub raft: Arc<raft_thread::RaftHandle>,
     /// Read access to the members, the removed members and the auth state.
     pub store: StoreReader,
-    /// The watchers of this member.
-    pub hub: crate::thread::watch::Hub,
     /// The metrics of the member.
     pub stats: Arc<Stats>,
     /// Ends the member if a task of the transport panics.
@@ -105,7 +102,6 @@ struct Shared {
     incarnation: u64,
     table: RwLock<BTreeMap<MemberId, Arc<Peer>>>,
     entries: Mutex<LastEntries>,
-    watched: prefix_reads::WatchedPrefixes,
     /// Id and URLs of the last unknown member that has asked for a stream.
     unknown_peer: tokio::sync::watch::Sender<Option<(MemberId, Vec<String>)>>,
     /// What peers have said about [`Peers::rewound_s`].
@@ -139,7 +135,6 @@ impl Peers {
             incarnation: rand::random(),
             table: RwLock::default(),
             entries: Mutex::default(),
-            watched: RwLock::default(),
             unknown_peer: tokio::sync::watch::Sender::new(None),
             rewound_s: Mutex::default(),
         }));
@@ -361,7 +356,6 @@ impl Peers {
             return Err(Rejected::Mismatch);
         }
         if message.kind.is_local() {
-            self.take_hint(message);
             return Ok(false);
         }
         if self.0.deps.raft.queue_len() + unqueued >= RECEIVED_MAX {

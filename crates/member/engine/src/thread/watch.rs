@@ -61,7 +61,7 @@ enum Job {
     Cancel(StreamId, WatchId),
     Progress(StreamId),
     Periodic(StreamId),
-    PrefixRead(bytes::Bytes, i64),
+    ExtraProgress(StreamId),
     /// The stream can take another batch.
     Ready(StreamId),
     /// The memory for which a lagging watcher of the stream has waited.
@@ -160,6 +160,8 @@ impl Hub {
             batches: Vec::new(),
             batches_bytes: outboxes_bytes / BATCHES_PER_BUDGET,
             outgoing: queues.iter().map(|_| Vec::new()).collect(),
+            started: Instant::now(),
+            alarm: None,
             counted: Instant::now(),
             watchers: 0,
             stats,
@@ -210,11 +212,6 @@ impl Hub {
     /// See [`WatchHub::future_starts`]. Blocks while the watch thread works.
     pub fn future_starts(&self) -> Vec<i64> {
         self.shared.state.lock().as_ref().map(|state| state.hub.future_starts()).unwrap_or_default()
-    }
-
-    /// See [`WatchHub::progress_after_read`].
-    pub fn progress_after_read(&self, prefix: bytes::Bytes, revision: i64) {
-        self.push(Job::PrefixRead(prefix, revision));
     }
 
     /// Opens a stream on the connection with this memory.
@@ -289,7 +286,8 @@ impl Hub {
         if distributed {
             state.send(&self.shared);
         }
-        distributed && !state.hub.has_lagging()
+        let needs_alarm = state.alarm.is_none() && state.hub.owes_extra_progress();
+        distributed && !state.hub.has_lagging() && !needs_alarm
     }
 
     /// Stops the watch thread.
@@ -389,6 +387,11 @@ impl WatchSender {
         self.request(Job::Progress(self.id));
     }
 
+    /// Requests [extra notifications](WatchHub::request_extra_progress). Must follow [`WatchSender::progress`].
+    pub fn extra_progress(&self) {
+        self.hub.push(Job::ExtraProgress(self.id));
+    }
+
     /// Sends progress notifications to idle watchers. Called once per progress interval.
     pub fn send_periodic_progress(&self) {
         self.hub.push(Job::Periodic(self.id));
@@ -448,6 +451,10 @@ struct WatchThread {
     batches_bytes: usize,
     /// Batches of the current round, by event loop.
     outgoing: Vec<Vec<ResponseBatch>>,
+    /// The moment from which the hub counts time.
+    started: Instant,
+    /// When the thread wakes for the next round of extra progress notifications.
+    alarm: Option<Instant>,
     /// When the watchers were counted.
     counted: Instant,
     /// Upper bound on the number of watchers.
@@ -457,13 +464,16 @@ struct WatchThread {
 
 /// Runs the watch thread until it receives [`Job::Stop`].
 fn run(jobs: &Receiver<Job>, shared: &Shared) {
-    let (mut taken, mut turns, mut has_lagging) = (Vec::new(), super::turns::Turns::new(), false);
+    let mut taken = Vec::new();
+    let mut turns = super::turns::Turns::new();
+    let mut has_lagging = false;
+    let mut alarm: Option<Instant> = None;
     loop {
         if has_lagging {
             turns.give_way();
             jobs.take_now(&mut taken);
         } else {
-            jobs.take(&mut taken, Some(Instant::now() + COUNT_INTERVAL * 10));
+            jobs.take(&mut taken, alarm.or_else(|| Some(Instant::now() + COUNT_INTERVAL * 10)));
         }
         let mut state = shared.state.lock();
         let Some(state) = state.as_mut() else { return };
@@ -472,6 +482,7 @@ fn run(jobs: &Receiver<Job>, shared: &Shared) {
             return;
         }
         has_lagging = state.hub.has_lagging();
+        alarm = state.set_alarm();
     }
 }
 
@@ -479,6 +490,14 @@ impl WatchThread {
     /// Returns whether a few events take less time than waking the watch thread.
     fn is_quick(&self) -> bool {
         self.watchers.max(self.streams.len()) <= INLINE_WATCHERS_MAX && !self.hub.has_lagging()
+    }
+
+    /// Sets the alarm for the end of a pause, even if nothing is owed yet. Events need not wake the thread until then.
+    fn set_alarm(&mut self) -> Option<Instant> {
+        let now = self.started.elapsed();
+        let next_round = self.hub.next_extra_progress(now).or(self.hub.owes_extra_progress().then_some(now));
+        self.alarm = next_round.map(|next_round| self.started + next_round);
+        self.alarm
     }
 
     /// Returns the event loop of some watcher of these events.
@@ -525,7 +544,7 @@ impl WatchThread {
                 self.request_done(stream);
             }
             Job::Periodic(stream) => self.hub.periodic_progress(stream),
-            Job::PrefixRead(prefix, revision) => self.hub.progress_after_read(prefix, revision),
+            Job::ExtraProgress(stream) => self.hub.request_extra_progress(stream, self.started.elapsed()),
             Job::Ready(stream) => self.deliver(stream),
             Job::Drop(stream) => {
                 self.hub.drop_stream(stream);
@@ -636,6 +655,9 @@ impl WatchThread {
 
     /// Ends a round: sends its responses, and wakes each event loop once.
     fn send(&mut self, shared: &Shared) {
+        if self.hub.owes_extra_progress() {
+            self.hub.send_extra_progress(self.started.elapsed());
+        }
         for (stream, bytes) in self.hub.take_memory_requests() {
             self.streams.entry(stream).and_modify(|output| output.needed_bytes = Some(bytes));
             self.deliver(stream);

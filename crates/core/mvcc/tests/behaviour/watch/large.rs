@@ -67,19 +67,6 @@ fn only_the_watcher_whose_previous_values_cannot_fit_is_canceled() {
 }
 
 #[test]
-fn read_of_a_prefix_notifies_only_a_stream_that_has_requested_progress() {
-    let mut w = WatchedStore::new();
-    w.add(WatchSpec { key: "p/".into(), end: "p0".into(), progress_notify: true, ..all() }).unwrap();
-    for expected in [0, 1] {
-        w.put("other", "");
-        w.poll();
-        w.hub.progress_after_read("p/".into(), w.hub.revision());
-        assert_eq!(w.poll().len(), expected);
-        w.hub.progress(STREAM, w.hub.revision());
-    }
-}
-
-#[test]
 fn unread_previous_values_make_the_next_large_revision_reserve_its_memory() {
     let mut w = WatchedStore::new();
     for key in ["a", "b", "c"].into_iter().flat_map(|prefix| (0..100).map(move |n| format!("{prefix}{n}"))) {

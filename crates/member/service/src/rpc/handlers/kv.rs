@@ -118,9 +118,6 @@ async fn checked_range(call: &Call, request: &pb::RangeRequest) -> Result<RangeO
         // A certificate is never old, but may have lost its permission during the read.
         member.store().check_range(auth_info.identity(), request).or_status()?;
     }
-    if found.count == 0 && request.range_end.is_empty() && !request.serializable && request.revision == 0 {
-        member.peers().announce_read(&request.key, found.revision);
-    }
     Ok(found)
 }
 

@@ -31,10 +31,6 @@ const WATCH_ID_TAG: u32 = 2;
 /// Maximum size of an encoded watch id with its tag.
 const WATCH_ID_BYTES_MAX: usize = 11;
 
-/// When a client has to ask for progress, this many prefixes of its stream are announced again, at most at this interval.
-const ANNOUNCED_MAX: usize = 128;
-const ANNOUNCE_INTERVAL: std::time::Duration = std::time::Duration::from_secs(1);
-
 /// The result of polling a stream: a response, an error status, or the end of the stream.
 type PollMessage = Poll<Option<Result<Message, Status>>>;
 
@@ -124,7 +120,7 @@ async fn read_requests(
     audited: Option<&Watches>,
     spans: Option<&WatchSpans>,
 ) -> Result<(), Status> {
-    let (mut announced, mut next_announcement) = (std::collections::VecDeque::new(), Instant::now());
+    let wants_extra_progress = !call.head.fields.contains_key(grpc::NO_EXTRA_PROGRESS);
     loop {
         sender.ready().await;
         let bytes = match messages.next().await {
@@ -138,34 +134,30 @@ async fn read_requests(
                 if let Some(spans) = spans {
                     spans.record_request(&create);
                 }
-                if let Some(prefix) = self::create(call, create, sender, audited).await? {
-                    announced.truncate(ANNOUNCED_MAX - 1);
-                    announced.push_front(prefix);
-                }
+                self::create(call, create, sender, audited).await?;
             }
             Some(RequestUnion::CancelRequest(cancel)) => sender.cancel(cancel.watch_id),
             Some(RequestUnion::ProgressRequest(_)) => {
-                if Instant::now() >= next_announcement {
-                    next_announcement = Instant::now() + ANNOUNCE_INTERVAL;
-                    announced.iter().for_each(|prefix| _ = call.member.peers().announce_watched(prefix));
-                }
                 sender.progress();
+                if wants_extra_progress {
+                    sender.extra_progress();
+                }
             }
             None => {}
         }
     }
 }
 
-/// Creates a watcher. Returns its key if that was announced to the other members.
+/// Creates a watcher, or sends the reason for a refusal.
 async fn create(
     call: &Call,
     create: pb::WatchCreateRequest,
     sender: &WatchSender,
     audited: Option<&Watches>,
-) -> Result<Option<Bytes>, Status> {
+) -> Result<(), Status> {
     let refuse = |status: Status| {
         sender.refuse(Refusal::Other(status.as_rpc_error().into()));
-        Ok(None)
+        Ok(())
     };
     let key = if create.key.is_empty() { Bytes::from_static(b"\0") } else { create.key.clone() };
     if let Some(audited) = audited
@@ -196,16 +188,8 @@ async fn create(
         progress_notify: create.progress_notify,
         is_of_lost_history: crate::future_watches::must_cancel(&call.member, create.start_revision).await,
     };
-    let is_announced = spec.progress_notify
-        && call
-            .member
-            .store()
-            .check_session(&caller, |permission| permission.read(&spec.key, &spec.end))
-            .is_ok();
-    let announced = (is_announced && call.member.peers().announce_watched(&spec.key))
-        .then(|| Bytes::copy_from_slice(&spec.key));
     sender.add(caller, spec);
-    Ok(announced)
+    Ok(())
 }
 
 async fn session(call: &Call) -> Result<(AuthInfo, Session), Status> {

@@ -25,7 +25,7 @@ pub struct Subject {
     range_end: Bytes,
     filters: Vec<i32>,
     prev_kv: bool,
-    progress_notify: bool,
+    pub progress_notify: bool,
 }
 
 impl Subject {

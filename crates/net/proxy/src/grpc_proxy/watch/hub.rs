@@ -8,6 +8,8 @@
 //! The hub always accepts the responses of the member. A watcher whose outbox is full leaves its feed, and later
 //! resumes at the first revision that it has not received.
 
+mod extra_progress;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::task::{Poll, Waker};
@@ -24,6 +26,8 @@ use super::feed::{FeedId, Feeds, Subject};
 use super::outbox::Events;
 use super::stream::{NO_WATCH, Stream, Watcher, response};
 use crate::grpc_proxy::budget::Budgets;
+
+pub use extra_progress::POLL_INTERVAL;
 
 pub type StreamId = u64;
 pub type WatchId = i64;
@@ -55,6 +59,8 @@ pub struct Hub {
     progress_round: Option<ProgressRound>,
     /// Streams whose progress request came after that one.
     progress_waiting: BTreeSet<StreamId>,
+    /// The streams that have just requested progress, with the number of [polls](Hub::poll_progress) that they still get.
+    requesters: BTreeMap<StreamId, u32>,
     budgets: Arc<Budgets>,
     fragment_bytes: usize,
 }
@@ -84,6 +90,7 @@ impl Hub {
             header: ResponseHeader::default(),
             progress_round: None,
             progress_waiting: BTreeSet::new(),
+            requesters: BTreeMap::new(),
             budgets,
             fragment_bytes,
         }
@@ -126,6 +133,7 @@ impl Hub {
             RequestUnion::ProgressRequest(_) => {
                 self.progress_waiting.insert(stream);
                 self.begin_progress_round();
+                self.request_extra_progress(stream);
             }
         }
     }
@@ -491,9 +499,11 @@ impl Hub {
                 self.progress_waiting.insert(id);
             } else if stream.watchers.values().all(|watcher| watcher.next <= revision.saturating_add(1)) {
                 stream.newest_revision = revision;
+                stream.progress_revision = revision;
                 stream.outbox.push(&response(header, NO_WATCH));
             }
         }
+        self.send_extra_progress(header);
         caught_up.into_iter().for_each(|id| self.retire(id));
         self.begin_progress_round();
     }

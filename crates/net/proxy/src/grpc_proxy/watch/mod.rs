@@ -30,7 +30,7 @@ use super::budget::Charge;
 use super::call::{Call, TOO_MANY_CALLS};
 use super::metadata::Credentials;
 use super::upstream::{self, NO_LEADER, Requests, Responses, STUCK};
-use hub::{Hub, StreamId};
+use hub::{Hub, POLL_INTERVAL, StreamId};
 
 /// Estimated memory of the stream of a client, and of a hub with its stream to the member.
 const STREAM_BYTES: usize = 2 << 10;
@@ -183,7 +183,8 @@ async fn follow_members(proxy: &Proxy, credentials: &Credentials, shared: &Share
         let first = WatchRequest { request_union: Some(shared.next_request().await) }.encode_to_vec();
         let mut left_stuck_member = proxy.upstream.left_stuck_member.subscribe();
         let stream = async {
-            let metadata = credentials.metadata();
+            let mut metadata = credentials.metadata();
+            metadata.insert(grpc::NO_EXTRA_PROGRESS, http::HeaderValue::from_static("true"));
             let open = timeout(OPEN_TIMEOUT, proxy.upstream.open(Method::Watch, &metadata, &first));
             let (requests, responses) = open.await.map_err(|_| STUCK)??;
             exchange(proxy, shared, requests, responses).await
@@ -237,14 +238,24 @@ async fn exchange(
 /// Never returns.
 async fn send_requests(shared: &SharedHub, requests: Requests) -> Status {
     let mut retry_at = None;
+    let mut poll_at = None;
     loop {
-        let request = match retry_at {
+        if poll_at.is_none() && shared.hub.lock().needs_polls() {
+            poll_at = Some(Instant::now() + POLL_INTERVAL);
+        }
+        let request = match retry_at.into_iter().chain(poll_at).min() {
             Some(at) => timeout_at(at, shared.next_request()).await.ok(),
             None => Some(shared.next_request().await),
         };
+
+        let now = Instant::now();
+        if poll_at.take_if(|at| *at <= now).is_some() {
+            shared.hub.lock().poll_progress();
+        }
         let Some(request) = request else {
-            retry_at = None;
-            shared.hub.lock().repeat_progress_request();
+            if retry_at.take_if(|at| *at <= now).is_some() {
+                shared.hub.lock().repeat_progress_request();
+            }
             continue;
         };
         if matches!(request, RequestUnion::ProgressRequest(_)) {

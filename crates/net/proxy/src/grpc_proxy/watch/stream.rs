@@ -33,6 +33,8 @@ pub struct Stream {
     pub is_creating: bool,
     /// The highest revision that the client has learned from its watchers.
     pub newest_revision: i64,
+    /// The revision of the last answer to a progress request, or of the last extra notifications.
+    pub progress_revision: i64,
     /// The status with which the stream ends after the responses in its outbox.
     pub end: Option<Status>,
     next_id: WatchId,
@@ -46,6 +48,7 @@ impl Stream {
             outbox: Outbox::new(events),
             is_creating: false,
             newest_revision: 0,
+            progress_revision: 0,
             end: None,
             next_id: 0,
         }

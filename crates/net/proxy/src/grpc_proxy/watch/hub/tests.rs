@@ -405,3 +405,31 @@ fn no_watcher_misses_or_repeats_an_event_in_any_order_of_steps() {
         assert_eq!(world.hub.counts().1, world.watches.len());
     }
 }
+
+#[test]
+fn only_the_stream_that_has_requested_progress_gets_extra_notifications() {
+    let mut world = World::new();
+    let notified = || WatchCreateRequest { progress_notify: true, ..from("a", 0) };
+    let requester = world.watch(notified());
+    let bystander = world.watch(notified());
+    world.request(requester, PROGRESS);
+    world.read(requester);
+    world.read(bystander);
+
+    let mut poll_after = |key: Option<&'static str>| {
+        key.into_iter().for_each(|key| world.put(key));
+        world.hub.poll_progress();
+        world.settle();
+        [requester, bystander].map(|stream| {
+            let notifications = world.read(stream).into_iter().filter(|response| response.events.is_empty());
+            Vec::from_iter(
+                notifications.map(|response| (response.watch_id, response.header.unwrap().revision)),
+            )
+        })
+    };
+    assert_eq!(poll_after(Some("b")), [vec![(0, 2)], vec![]]);
+    for key in [None, Some("a")].into_iter().chain([None; 50]) {
+        assert_eq!(poll_after(key), [[], []]);
+    }
+    assert_eq!(poll_after(Some("b")), [[], []]);
+}
