@@ -208,11 +208,15 @@ impl Detector {
         let is_heard = suspicion.raised_at + leader.silence < now;
         suspicion.has_returned |= is_connected && is_heard && now <= suspicion.timeout_at;
 
+        // The evidence has elected nobody. A later election has another cause.
+        if suspicion.has_returned && !has_term_changed {
+            return Review::Over;
+        }
         if now < suspicion.raised_at + self.election_timeout {
-            return if suspicion.has_returned || has_term_changed { Review::Wait } else { Review::Campaign };
+            return if has_term_changed { Review::Wait } else { Review::Campaign };
         }
         // The kernel of a killed leader may still deliver its queued bytes, but then closes the stream.
-        if has_term_changed && suspicion.has_returned && is_connected {
+        if suspicion.has_returned && is_connected {
             return self.pause(now, suspicion.evidence);
         }
         Review::Over

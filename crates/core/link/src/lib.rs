@@ -85,11 +85,13 @@ impl<W: Default> Link<W> {
     pub fn send(&mut self, message: Message, now: Duration) -> Route {
         let lane = if is_proposal(&message) { Lane::Proposals } else { Lane::Messages };
         let has_room = self.requests[lane as usize].len() < REQUESTS_MAX;
-        let message = if lane == Lane::Proposals && has_room && self.is_in_doubt(now) {
+        let is_append = message.kind == MessageKind::App && self.is_usable(Kind::MsgApp);
+        let kind = if is_append { Kind::MsgApp } else { Kind::Message };
+        let avoids_stream = !self.is_usable(kind) || lane == Lane::Proposals && self.is_in_doubt(now);
+
+        let message = if avoids_stream && has_room {
             message
         } else {
-            let is_append = message.kind == MessageKind::App && self.is_attached(Kind::MsgApp);
-            let kind = if is_append { Kind::MsgApp } else { Kind::Message };
             match self.streams[kind as usize].push(message) {
                 Ok(()) => return Route::Stream,
                 Err(Refused::Detached(message)) if has_room => *message,
@@ -121,7 +123,7 @@ impl<W: Default> Link<W> {
 
     /// Reports the result of [`Request::Reconnect`]. May move proposals to a stream.
     pub fn reconnected(&mut self, has_succeeded: bool, now: Duration) {
-        if has_succeeded || !self.is_attached(Kind::Message) {
+        if has_succeeded || !self.is_usable(Kind::Message) {
             self.reconnected_at = Some(now);
         } else {
             self.move_proposals_to_stream();
@@ -129,7 +131,7 @@ impl<W: Default> Link<W> {
     }
 
     fn move_proposals_to_stream(&mut self) {
-        if !self.is_attached(Kind::Message) {
+        if !self.is_usable(Kind::Message) {
             return;
         }
         for proposal in self.requests[Lane::Proposals as usize].drain(..) {
@@ -147,6 +149,22 @@ impl<W: Default> Link<W> {
         self.streams[kind as usize].attach(is_from_peer_host)
     }
 
+    /// Records that the peer has opened a stream with small TCP segments.
+    pub fn note_small_segments(&mut self, kind: Kind, stream: u64) {
+        let mut streams = self.streams[kind as usize].open.iter_mut();
+        if let Some(stream) = streams.find(|open| open.number == stream) {
+            stream.has_small_segments = true;
+        }
+    }
+
+    /// Returns whether the peer has a stream open that no large packet can block.
+    fn is_usable(&self, kind: Kind) -> bool {
+        match self.needs_small_segments {
+            true => self.streams[kind as usize].has_small_segments(),
+            false => self.is_attached(kind),
+        }
+    }
+
     /// Removes a stream that was closed. If it was the last of its kind, returns whether messages were lost. Its unwritten
     /// proposals then move to their lane.
     pub fn detach(&mut self, kind: Kind, stream: u64) -> Option<bool> {
@@ -161,16 +179,31 @@ impl<W: Default> Link<W> {
     /// Records the result of a check with large requests. Returns whether the link has begun to need small segments.
     ///
     /// The streams then end, because one that waits for a lost packet holds up all later messages, even heartbeats. Until
-    /// the peer has new ones, the messages go into requests, which have small segments.
+    /// the peer opens new ones with small segments, the messages go into requests, which have small segments.
     pub fn checked(&mut self, packets: LargePackets) -> bool {
         self.contact.checked(packets != LargePackets::Pass);
         let is_new = packets == LargePackets::Avoidable && !self.needs_small_segments;
         if is_new {
-            self.close();
+            for kind in Kind::ALL {
+                let streams = Vec::from_iter(self.writers(kind).map(|(stream, ..)| stream));
+                for stream in streams {
+                    self.detach(kind, stream);
+                }
+            }
         }
         // One failed request with small segments is no reason to return to full ones.
         self.needs_small_segments = is_new || self.needs_small_segments && packets != LargePackets::Pass;
         is_new
+    }
+
+    /// Returns whether the result of a check counts against this member. Single requests suffice for a follower's
+    /// proposals, but a member that `leads` should make way unless the peer's streams have small segments too.
+    pub fn is_impaired(&self, packets: LargePackets, leads: bool) -> bool {
+        match packets {
+            LargePackets::Pass => false,
+            LargePackets::Avoidable => leads && !self.is_usable(Kind::MsgApp),
+            LargePackets::Lost => true,
+        }
     }
 
     /// Returns whether new connections to the peer must limit their TCP segments.
@@ -279,18 +312,34 @@ mod tests {
     }
 
     #[test]
-    fn avoidable_loss_moves_messages_from_the_streams_into_requests_once() {
+    fn avoidable_loss_moves_messages_into_requests_until_a_stream_has_small_segments() {
         let mut link: Link = Link::default();
-        let heartbeat = || Message { kind: MessageKind::Heartbeat, ..Message::default() };
-        let route_after = |link: &mut Link, packets| {
-            link.attach(Kind::Message, true, Duration::ZERO);
-            link.checked(packets);
-            (link.send(heartbeat(), Duration::ZERO), link.needs_small_segments())
-        };
-        assert_eq!(route_after(&mut link, LargePackets::Lost), (Route::Stream, false));
-        assert_eq!(route_after(&mut link, LargePackets::Avoidable), (Route::Request(Lane::Messages), true));
-        assert_eq!(route_after(&mut link, LargePackets::Lost), (Route::Stream, true));
-        assert_eq!(route_after(&mut link, LargePackets::Avoidable), (Route::Stream, true));
-        assert_eq!(route_after(&mut link, LargePackets::Pass), (Route::Stream, false));
+        let route = |link: &mut Link, kind| link.send(Message { kind, ..Message::default() }, NOW);
+        link.attach(Kind::Message, true, NOW);
+        link.checked(LargePackets::Lost);
+        assert_eq!(route(&mut link, MessageKind::Prop), Route::Stream);
+
+        assert!(link.checked(LargePackets::Avoidable));
+        assert!(matches!(link.next_request(Lane::Proposals, NOW), Some(Request::Post(_))));
+
+        // The peer has not found the fault, and dials with full segments again.
+        let stream = link.attach(Kind::Message, true, NOW);
+        assert_eq!(route(&mut link, MessageKind::App), Route::Request(Lane::Messages));
+        assert_eq!(route(&mut link, MessageKind::Prop), Route::Request(Lane::Proposals));
+        assert!(matches!(link.next_request(Lane::Proposals, NOW), Some(Request::Post(_))));
+
+        let impairs =
+            |link: &Link| [false, true].map(|leads| link.is_impaired(LargePackets::Avoidable, leads));
+        assert_eq!(impairs(&link), [false, true]);
+
+        link.note_small_segments(Kind::Message, stream);
+        let appends = link.attach(Kind::MsgApp, true, NOW);
+        link.note_small_segments(Kind::MsgApp, appends);
+        assert_eq!(impairs(&link), [false, false]);
+        for packets in [LargePackets::Lost, LargePackets::Avoidable, LargePackets::Pass] {
+            assert!(!link.checked(packets));
+            assert_eq!(route(&mut link, MessageKind::App), Route::Stream);
+            assert_eq!(link.needs_small_segments(), packets != LargePackets::Pass);
+        }
     }
 }

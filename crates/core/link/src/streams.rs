@@ -38,6 +38,8 @@ pub(crate) struct Streams<W> {
 pub(crate) struct Stream<W> {
     pub number: u64,
     is_from_peer_host: bool,
+    /// Whether the peer has limited its TCP segments. Only the side that dials can.
+    pub has_small_segments: bool,
     waiting: VecDeque<Message>,
     pub waiting_bytes: usize,
     /// How many of the waiting messages are not proposals.
@@ -102,6 +104,11 @@ impl<W: Default> Streams<W> {
         }
         self.open[best].push(message, bytes);
         Ok(())
+    }
+
+    /// Returns whether the stream that the peer most likely reads has small TCP segments.
+    pub fn has_small_segments(&self) -> bool {
+        self.likeliest().is_some_and(|at| self.open[at].has_small_segments)
     }
 
     /// Returns the position of the stream that the peer most likely reads.

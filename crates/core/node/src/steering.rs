@@ -102,7 +102,7 @@ pub fn decide(sickness: Sickness, client: Client, call: Call) -> Action {
         (WaitingRenewal { has_token, .. },     _,         _,            _)     => decide(sickness, client, Renewal { has_token }),
 
         // Small segments have not helped it. After other ailments, the answer may just be slow, and would be lost.
-        (OverdueRenewal { has_token },         _,         LargePackets, true)  => decide(Sickness { ailment: Link, ..sickness }, client, Renewal { has_token }),
+        (OverdueRenewal { has_token },         _, Link | LargePackets,  true)  => decide(Sickness { ailment: Link, ..sickness }, client, Renewal { has_token }),
         (OverdueRenewal { .. },                _,         _,            _)     => Keep,
     }
 }
@@ -150,6 +150,7 @@ mod tests {
                 Call::LeaderlessStream { is_watch: flag },
                 Call::Watch { has_token: flag },
                 Call::Renewal { has_token: flag },
+                Call::OverdueRenewal { has_token: flag },
                 Call::WaitingRenewal { has_token: false, was_well: flag },
                 Call::Waiting { has_steps: flag },
             ]

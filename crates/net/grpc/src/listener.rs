@@ -207,12 +207,14 @@ pub fn set_user_timeout(_: impl AsFd, _: Duration) -> io::Result<()> {
     Ok(())
 }
 
+/// A small TCP segment. With all headers, it is well below the 1,280 bytes that each link of IPv6 must carry.
+#[cfg(target_os = "linux")]
+const SEGMENT_BYTES: u32 = 1000;
+
 /// Limits the TCP segments in both directions to a size that passes any tunnel. It has no effect on an open connection.
 /// A socket that refuses the option keeps its full segments.
 #[cfg(target_os = "linux")]
 pub fn limit_segments(socket: &TcpSocket) {
-    /// With all headers, that is well below the 1,280 bytes that each link of IPv6 must carry.
-    const SEGMENT_BYTES: u32 = 1000;
     let _ = nix::sys::socket::setsockopt(socket, nix::sys::socket::sockopt::TcpMaxSeg, &SEGMENT_BYTES);
 }
 
@@ -346,6 +348,17 @@ impl Socket {
         address.unwrap_or_default().into()
     }
 
+    /// Returns whether the side that has dialed has [limited the segments](limit_segments).
+    pub fn has_small_segments(&self) -> bool {
+        match self {
+            #[cfg(target_os = "linux")]
+            Socket::Tcp(socket) => nix::sys::socket::getsockopt(socket, nix::sys::socket::sockopt::TcpMaxSeg)
+                .is_ok_and(|bytes| bytes <= SEGMENT_BYTES),
+            Socket::Tls(session) => session.get_ref().0.get_ref().has_small_segments(),
+            _ => false,
+        }
+    }
+
     /// Waits for the first byte without consuming it. Returns `None` at the end of the connection, and for Unix
     /// sockets, which do not support this.
     pub async fn peek(&self) -> io::Result<Option<u8>> {
@@ -422,8 +435,6 @@ mod tests {
     #[cfg(target_os = "linux")]
     #[tokio::test]
     async fn limited_segments_are_small_in_both_directions() {
-        use nix::sys::socket::{getsockopt, sockopt::TcpMaxSeg};
-
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a listener");
         let socket = TcpSocket::new_v4().expect("a socket");
         limit_segments(&socket);
@@ -431,8 +442,10 @@ mod tests {
         let (accepted, _) = listener.accept().await.expect("a connection");
 
         for end in [dialed, accepted] {
-            assert!(getsockopt(&end, TcpMaxSeg).expect("the size") <= 1000);
+            assert!(Socket::Tcp(end).has_small_segments());
         }
+        let usual = TcpStream::connect(listener.local_addr().expect("a port")).await.expect("a connection");
+        assert!(!Socket::Tcp(usual).has_small_segments());
     }
 
     #[tokio::test]

@@ -29,6 +29,11 @@ impl<S> LongReads<S> {
     pub fn new(socket: S) -> LongReads<S> {
         LongReads { socket, buffer: Vec::new(), unread: 0..0 }
     }
+
+    /// Returns the socket.
+    pub fn get_ref(&self) -> &S {
+        &self.socket
+    }
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for LongReads<S> {

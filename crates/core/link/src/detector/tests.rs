@@ -105,6 +105,14 @@ fn leader_that_was_killed_or_has_restarted_was_gone() {
 }
 
 #[test]
+fn leader_that_returns_in_its_own_term_ends_the_suspicion() {
+    let mut detector = detector();
+    let mut suspicion = detector.judge_silence(START, KNOCK, ms(100), &silent_for(350)).unwrap();
+    assert_eq!(detector.review(START + ms(20), &mut suspicion, false, &silent_for(370)), Review::Campaign);
+    assert_eq!(detector.review(START + ms(200), &mut suspicion, false, &silent_for(0)), Review::Over);
+}
+
+#[test]
 fn pause_doubles_with_each_needless_election_and_halves_with_each_quiet_hour() {
     let mut detector = detector();
     let mut now = START;

@@ -116,19 +116,21 @@ impl Cell {
     pub fn has_no_quorum(self) -> bool {
         let parts_members = matches!(self.impairment, Impairment::Cut | Impairment::Vanish);
         let is_severe = self.impairment.steps().0[2..].contains(&self.strength);
-        parts_members && is_severe && !self.has_spare_member()
-    }
-
-    /// Returns whether two running members are healthy at all times.
-    fn has_spare_member(self) -> bool {
-        self.target != Target::All && self.stopped_role().is_none()
+        let parts_survivors = |stopped: usize| {
+            let links = self.links(Some(self.sick_role()));
+            self.target == Target::Rotating || links.iter().any(|link| !link.contains(&stopped))
+        };
+        parts_members
+            && is_severe
+            && (self.target == Target::All || self.stopped_role().is_some_and(parts_survivors))
     }
 
     /// Returns whether a burst takes the last quorum away just when the abandoned lease runs out.
     pub fn has_no_quorum_at_expiry(self) -> bool {
         let expiry_ms = self.abandoned_ttl_ms();
         let window = expiry_ms.saturating_sub(2 * self.election_timeout_ms())..=expiry_ms;
-        !self.has_spare_member()
+        let has_spare = self.target != Target::All && self.stopped_role().is_none();
+        !has_spare
             && self.impairment.has_bursts()
             && self.schedule(false).iter().any(|(at, action)| {
                 matches!(action, Action::Impair(_)) && window.contains(at) && at + self.strength > expiry_ms
@@ -203,8 +205,13 @@ mod tests {
     fn lost_leases_are_excused_only_without_a_quorum() {
         let excused = Vec::from_iter(cells().into_iter().filter(|cell| cell.has_no_quorum()));
         assert!(excused.iter().all(|cell| matches!(cell.impairment, Impairment::Cut | Impairment::Vanish)));
-        let names = ["cut-5000ms-all-steady", "cut-5000ms-follower-down", "cut-5000ms-leader-steady"];
-        assert_eq!(names.map(|name| find(name).unwrap().has_no_quorum()), [true, true, false]);
+        let names = [
+            "cut-5000ms-all-steady",
+            "cut-5000ms-follower-down",
+            "cut-5000ms-leader-steady",
+            "cut-5000ms-leader-kill",
+        ];
+        assert_eq!(names.map(|name| find(name).unwrap().has_no_quorum()), [true, true, false, false]);
     }
 
     #[test]

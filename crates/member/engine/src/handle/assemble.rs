@@ -301,6 +301,7 @@ fn peer_dependencies(
             installing: tokio::sync::Mutex::default(),
         },
         election_timeout: Duration::from_millis(config.election_ms),
+        leadership: leadership.clone(),
         failover: FailureDetector::new(config, leadership),
         raft: raft.clone(),
         store: store.clone(),

@@ -34,7 +34,14 @@ pub(super) fn start(peers: &Peers, peer: &Arc<Peer>) {
 async fn run(peers: Peers, peer: Arc<Peer>) {
     let Ok(_running) = peer.link_check.try_lock() else { return };
     let check = Check { peers: &peers, peer: &peer, url: peer.url(), timeout: peers.0.deps.election_timeout };
-    let packets = check.run().await;
+    let mut packets = check.run().await;
+    // A blip or a restart of the peer shows no loss either, but is no proof of a repair.
+    if packets == Some(LargePackets::Pass)
+        && peer.needs_small_segments()
+        && !check.passes_in_full_segments().await
+    {
+        packets = None;
+    }
     let is_awaited = peer.is_check_awaited.swap(false, Relaxed);
     let Some(packets) = packets else { return };
 
@@ -50,7 +57,9 @@ async fn run(peers: Peers, peer: Arc<Peer>) {
         others.filter(|other| !other.needs_small_segments()).for_each(|other| start(&peers, &other));
     }
     if is_awaited {
-        peers.input(node::Input::LinkChecked { peer: peer.id, loses_large: packets != LargePackets::Pass });
+        let leads = peers.0.deps.leadership.soft_state().leader == peers.identity().id;
+        let loses_large = peer.link.lock().is_impaired(packets, leads);
+        peers.input(node::Input::LinkChecked { peer: peer.id, loses_large });
     }
 }
 
@@ -99,10 +108,11 @@ impl Check<'_> {
         is_avoidable.then_some(LargePackets::Avoidable)
     }
 
-    /// Returns `None` if a large request has failed because the link was cut meanwhile.
+    /// Returns `None` if a large request has failed by chance, or because the link was cut meanwhile.
     async fn explain_timeout(&self, bytes: usize) -> Option<LargePackets> {
         if self.passes_in_small_segments(bytes).await {
-            return Some(LargePackets::Avoidable);
+            // The request may just have stalled once.
+            return self.times_out(bytes, self.quick()).await.then_some(LargePackets::Avoidable);
         }
         if !self.times_out(1, self.quick()).await {
             return Some(LargePackets::Lost);
@@ -132,6 +142,10 @@ impl Check<'_> {
 
     async fn passes_in_small_segments(&self, bytes: usize) -> bool {
         self.request(&self.peers.0.small_dialer, bytes, self.quick()).await.is_ok()
+    }
+
+    async fn passes_in_full_segments(&self) -> bool {
+        self.request(self.peers.dialer(), PADDING_BYTES[1], self.timeout * 2).await.is_ok()
     }
 
     /// Sends a request with full segments.

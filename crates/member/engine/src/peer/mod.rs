@@ -2,8 +2,8 @@
 //!
 //! Each member opens two streams to every other member and receives messages from them ([`stream_reader`]). It sends
 //! messages over the streams that the others have opened ([`stream_writer`]). The crate `link` decides which message goes into
-//! a request instead ([`pipeline`]). All tasks run on the event loop of the peer listeners, so that neither clients
-//! nor the disk delay a heartbeat.
+//! a request instead ([`pipeline`]). The tasks run on the event loop of the peer listeners, so that neither clients
+//! nor the disk delay a heartbeat. Where there are enough processors, the streams of each peer get an [`own_loop`].
 //!
 //! The crate `link` has the limits of the queues. If a queue is full, messages are dropped and the peer is reported to
 //! the node as unreachable.
@@ -38,6 +38,7 @@ use raft::{EntryKind, MemberId, Message, MessageKind};
 use store::{Members, StoreReader};
 use tokio::runtime::Handle;
 
+use crate::applied::Leadership;
 use crate::end::Failure;
 use crate::metrics::Metrics;
 use crate::stats::Stats;
@@ -81,6 +82,8 @@ pub struct Dependencies {
     pub election_timeout: Duration,
     /// Starts early elections, unless they are turned off.
     pub failover: Option<FailureDetector>,
+    /// Who leads.
+    pub leadership: Arc<Leadership>,
     /// Steps the node with received messages.
     pub raft: Arc<raft_thread::RaftHandle>,
     /// Read access to the members, the removed members and the auth state.
@@ -187,6 +190,11 @@ impl Peers {
     /// Returns the dialer for Raft's connections to `peer`.
     fn dialer_for(&self, peer: &Peer) -> &Dialer {
         if peer.needs_small_segments() { &self.0.small_dialer } else { self.dialer() }
+    }
+
+    /// Returns the members to which large packets are lost, so that this one uses small TCP segments.
+    pub fn with_small_segments(&self) -> Vec<MemberId> {
+        self.0.table.read().values().filter(|peer| peer.needs_small_segments()).map(|peer| peer.id).collect()
     }
 
     /// Returns for how long early elections are paused, after one that was needless.

@@ -103,7 +103,10 @@ pub(super) async fn run(peers: Peers, peer: Arc<Peer>, kind: Kind) {
             (peers.0.deps.removed)();
             return;
         }
-        if !matches!(error, Error::Client(client::Error::Timeout)) {
+        if matches!(error, Error::Client(client::Error::Timeout)) {
+            // A lost large packet stalls a stream, or the handshake before it.
+            super::link_check::start(&peers, &peer);
+        } else {
             tokio::time::sleep(RETRY).await;
         }
     }

@@ -61,6 +61,9 @@ pub async fn run(peers: Peers, request: StreamRequest, head: Response<()>, socke
     let StreamRequest { peer, kind, host } = request;
     let is_from_peer_host = peer.host() == Some(host);
     let stream = peer.link.lock().attach(kind, is_from_peer_host, peer.now());
+    if socket.has_small_segments() {
+        peer.link.lock().note_small_segments(kind, stream);
+    }
     // Waiting proposals can take this stream, although an earlier request still hangs.
     peer.lanes[link::Lane::Proposals as usize].notify_one();
     log::info!(

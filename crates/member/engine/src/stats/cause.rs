@@ -20,10 +20,11 @@ pub enum Cause {
     PeerTls,
     LossyLink,
     LaggingPeer,
+    WrongMtu,
 }
 
 impl Cause {
-    pub const ALL: [Cause; 11] = [
+    pub const ALL: [Cause; 12] = [
         Cause::SlowDisk,
         Cause::HungDisk,
         Cause::SlowApply,
@@ -35,6 +36,7 @@ impl Cause {
         Cause::PeerTls,
         Cause::LossyLink,
         Cause::LaggingPeer,
+        Cause::WrongMtu,
     ];
 
     /// Returns the name that programs read. It must not change.
@@ -59,6 +61,7 @@ impl Cause {
             Cause::PeerTls => ("peer_tls", "TLS with a peer fails"),
             Cause::LossyLink => ("lossy_link", "the link to a peer is slow or loses packets"),
             Cause::LaggingPeer => ("lagging_peer", "a follower lags behind"),
+            Cause::WrongMtu => ("wrong_mtu", "the link to a peer loses large packets"),
         }
     }
 
@@ -91,6 +94,9 @@ impl Cause {
             Cause::PeerTls => {
                 "The logs of both members have the error. Each needs a current peer certificate for its address, for both \
                  server and client use, from a CA in the other's --peer-trusted-ca-file. New files need no restart."
+            }
+            Cause::WrongMtu => {
+                "Correct the MTU of the network. Until then, the members use small TCP segments there."
             }
             Cause::LossyLink => "Check the network between the two members, and the load of their machines.",
             Cause::LaggingPeer => {

@@ -75,8 +75,9 @@ impl Observer {
                 peer: (cause == Cause::MissingEntries && !leader.is_none()).then_some(leader),
                 is_sick: sick == Some(cause),
             });
-        own.chain(self.peers.iter().map(|(&id, &cause)| Fault { cause, peer: Some(id), is_sick: false }))
-            .collect()
+        let narrow = engine.peers().with_small_segments().into_iter().map(|id| (id, Cause::WrongMtu));
+        let of_peers = self.peers.iter().map(|(&id, &cause)| (id, cause)).chain(narrow);
+        own.chain(of_peers.map(|(id, cause)| Fault { cause, peer: Some(id), is_sick: false })).collect()
     }
 
     fn bad_links(&mut self, engine: &Engine) -> Vec<(MemberId, Cause)> {

@@ -78,6 +78,7 @@ fn describe(report: &Report, member: &MemberReport, fault: &Fault) -> Option<Fin
         ("silent_peer", Some(peer)) => {
             return Some(finding(Warning, format!("{} is cut.", link(peer)), CUT_ADVICE));
         }
+        ("wrong_mtu", Some(peer)) => format!("{} loses large packets.", link(peer)),
         ("lossy_link", Some(peer)) => format!("{} is slow or loses packets.", link(peer)),
         ("lagging_peer", Some(peer)) if peer.responses.as_ref().is_ok_and(has_bad_disk) => return None,
         ("lagging_peer", Some(peer)) => format!("{} lags behind the leader {name}.", peer.name),
