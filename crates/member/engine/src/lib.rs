@@ -17,7 +17,6 @@
 //! | leader | decrypt | a pass, two copies | rustls owns its buffers |
 //! | leader | join HTTP/2 frames | a copy, and more as frames queue and the buffer grows | read buffers must not stay alive |
 //! | leader | encode the proposal | a copy | the entry has a header, and only known fields |
-//! | leader | encode the entries | one or two copies | all followers share the result |
 //! | leader | send to each follower | a copy, encryption, a copy by the kernel | each session has its own key |
 //! | follower | read and decrypt | as on the leader | |
 //! | follower | join the entry | a copy | an entry is contiguous |

@@ -281,3 +281,32 @@ fn catching_up_from_the_log_grows_the_file_by_at_most_one_period_of_compaction()
     let limit = file_bytes(leader) + PERIOD_BYTES + (8 << 20);
     assert!(file_bytes(follower) <= limit, "{} of {limit} bytes", file_bytes(follower));
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn with_many_processors_each_peer_has_a_thread_that_ends_with_it() {
+    let flags = ["--strict-reconfig-check=false", "--snapshot-count=20", "--snapshot-catchup-entries=5"];
+    let mut cluster = Cluster::unstarted(&[crate::harness::balsa().as_path(); 3], &flags);
+    for at in 0..3 {
+        cluster.members[at].wrapper = vec!["env".into(), "GOMAXPROCS=8".into()];
+        cluster.spawn(at);
+    }
+    (0..3).for_each(|at| cluster.wait(at));
+    let leader = cluster.leader();
+    let follower = cluster.follower();
+    let tasks = format!("/proc/{}/task", cluster.members[leader].pid().expect("a process"));
+    let peer_threads = || {
+        let threads = std::fs::read_dir(&tasks).expect("threads").flatten();
+        let names = threads.flat_map(|thread| std::fs::read_to_string(thread.path().join("comm")));
+        names.filter(|name| name.starts_with("peer-")).count()
+    };
+    assert_eq!(peer_threads(), 3);
+
+    cluster.kill(follower);
+    cluster.put_long(leader, "pods", 200, 30_000);
+    cluster.restart(follower);
+    cluster.wait_converged();
+
+    cluster.ctl(leader, &["member", "remove", &cluster.member_id(follower)]);
+    cluster::eventually("the end of a thread", || peer_threads() == 2);
+}

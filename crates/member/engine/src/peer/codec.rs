@@ -4,6 +4,7 @@
 //! if an append continues the previous one, only its entries and the commit index are sent.
 
 use std::collections::VecDeque;
+use std::fmt::Write as _;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use raft::{Entry, Index, MemberId, Message, MessageKind, Term};
@@ -14,6 +15,8 @@ use wal::codec::{self, DecodeError};
 pub const MESSAGE_BYTES_MAX: u64 = 512 << 20;
 /// Shorter byte strings are copied into the output buffer, longer ones are sent without a copy.
 const SPLICE_BYTES: usize = 8 * 1024;
+/// The output buffer takes its memory in blocks of this size.
+const BLOCK_BYTES: usize = 32 * 1024;
 /// Limit on the memory that is reserved for a message before its data arrives, because the announced length may be
 /// wrong.
 const RESERVE_BYTES: usize = 2 << 20;
@@ -61,13 +64,33 @@ pub struct ChunkBuffer {
 
 impl ChunkBuffer {
     fn add(&mut self, bytes: &Bytes) {
-        self.len += bytes.len();
         if bytes.len() < SPLICE_BYTES {
-            self.open.put_slice(bytes);
-        } else {
-            self.close();
-            self.done.push_back(bytes.clone());
+            return self.copy(bytes);
         }
+        self.close();
+        self.len += bytes.len();
+        self.done.push_back(bytes.clone());
+    }
+
+    fn copy(&mut self, bytes: &[u8]) {
+        if self.open.capacity() - self.open.len() < bytes.len() {
+            // Blocks of one size need no growth, and leave no large buffer with an idle stream.
+            self.close();
+            self.open.reserve(BLOCK_BYTES);
+        }
+        self.len += bytes.len();
+        self.open.put_slice(bytes);
+    }
+
+    /// Turns the buffered bytes into one chunk of HTTP/1.1.
+    pub fn frame_as_chunk(&mut self) {
+        let len = self.len;
+        self.copy(b"\r\n");
+        self.close();
+
+        let _ = write!(self.open, "{len:x}\r\n");
+        self.len += self.open.len();
+        self.done.push_front(self.open.split().freeze());
     }
 
     fn close(&mut self) {
@@ -77,13 +100,11 @@ impl ChunkBuffer {
     }
 
     fn number(&mut self, number: u64) {
-        self.len += 8;
-        self.open.put_u64(number);
+        self.copy(&number.to_be_bytes());
     }
 
     fn byte(&mut self, byte: u8) {
-        self.len += 1;
-        self.open.put_u8(byte);
+        self.copy(&[byte]);
     }
 
     /// Removes and returns the next bytes to send.
@@ -107,37 +128,6 @@ impl ChunkBuffer {
     }
 }
 
-/// Caches the encoded entries of the last append, so that entries are encoded once for all followers.
-///
-/// In Raft, two entries with the same index and term are equal, and so are all entries before them. So the first index,
-/// the last index and the last term identify a range of entries.
-#[derive(Default, Debug)]
-pub struct LastEntries {
-    bounds: Option<(Index, Index, Term)>,
-    bytes: Bytes,
-}
-
-impl LastEntries {
-    fn encoded(&mut self, entries: &[Entry]) -> Bytes {
-        let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return Bytes::new() };
-        let bounds = Some((first.index, last.index, last.term));
-        if self.bounds != bounds {
-            let heads: Vec<_> = entries.iter().map(codec::entry_head).collect();
-            let len =
-                |(head, entry): (&codec::FieldBuffer, &Entry)| 8 + head.bytes().len() + entry.data.len();
-            let mut out = BytesMut::with_capacity(heads.iter().zip(entries).map(len).sum());
-            for (head, entry) in heads.iter().zip(entries) {
-                out.put_u64((head.bytes().len() + entry.data.len()) as u64);
-                out.put_slice(head.bytes());
-                out.put_slice(&entry.data);
-            }
-            self.bounds = bounds;
-            self.bytes = out.freeze();
-        }
-        self.bytes.clone()
-    }
-}
-
 /// Encodes the messages of one stream.
 #[derive(Debug)]
 pub struct Encoder {
@@ -152,12 +142,17 @@ impl Encoder {
     }
 
     /// Appends a message to `out`.
-    pub fn put(&mut self, message: &Message, last: &mut LastEntries, out: &mut ChunkBuffer) {
+    pub fn put(&mut self, message: &Message, out: &mut ChunkBuffer) {
         if self.kind == Kind::MsgApp {
             if self.position.is_continued_by(message) {
                 out.byte(ENTRIES);
                 out.number(message.entries.len() as u64);
-                out.add(&last.encoded(&message.entries));
+                for entry in &message.entries {
+                    let head = codec::entry_head(entry);
+                    out.number((head.bytes().len() + entry.data.len()) as u64);
+                    out.copy(head.bytes());
+                    out.add(&entry.data);
+                }
                 out.number(message.commit.0);
                 self.position.index.0 = message.index.0.wrapping_add(message.entries.len() as u64);
                 return;

@@ -14,6 +14,7 @@ pub mod codec;
 mod failure_detector;
 pub mod identity;
 mod link_check;
+mod own_loop;
 mod peer_state;
 mod pipeline;
 mod probe;
@@ -24,6 +25,7 @@ pub mod stream_writer;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 use std::time::Instant;
 
@@ -49,7 +51,6 @@ use crate::thread::wal::Outbox;
 use crate::waiters;
 pub use addresses::Addresses;
 use client::Dialer;
-use codec::LastEntries;
 pub use failure_detector::FailureDetector;
 use identity::Identity;
 pub use peer_state::Peer;
@@ -104,7 +105,8 @@ struct Shared {
     small_dialer: Dialer,
     incarnation: u64,
     table: RwLock<BTreeMap<MemberId, Arc<Peer>>>,
-    entries: Mutex<LastEntries>,
+    /// The number of peers that have got an event loop of their own, for the names of their threads.
+    own_loops: AtomicUsize,
     /// Id and URLs of the last unknown member that has asked for a stream.
     unknown_peer: tokio::sync::watch::Sender<Option<(MemberId, Vec<String>)>>,
     /// What peers have said about [`Peers::rewound_s`].
@@ -137,7 +139,7 @@ impl Peers {
             deps,
             incarnation: rand::random(),
             table: RwLock::default(),
-            entries: Mutex::default(),
+            own_loops: AtomicUsize::new(0),
             unknown_peer: tokio::sync::watch::Sender::new(None),
             rewound_s: Mutex::default(),
         }));
@@ -213,7 +215,22 @@ impl Peers {
     }
 
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> tokio::task::AbortHandle {
-        self.0.deps.runtime.spawn(self.0.deps.failure.guarded(task)).abort_handle()
+        self.spawn_on(&self.0.deps.runtime, task).abort_handle()
+    }
+
+    fn spawn_on(
+        &self,
+        runtime: &Handle,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) -> tokio::task::JoinHandle<()> {
+        runtime.spawn(self.0.deps.failure.guarded(task))
+    }
+
+    /// Runs `task` on `runtime`. Dropping the returned future ends it.
+    async fn run_on(&self, runtime: &Handle, task: impl Future<Output = ()> + Send + 'static) {
+        let mut tasks = tokio::task::JoinSet::new();
+        tasks.spawn_on(self.0.deps.failure.guarded(task), runtime);
+        tasks.join_next().await;
     }
 
     /// Adds a remote peer: a member that is not in the applied membership yet, but to which messages can be sent.

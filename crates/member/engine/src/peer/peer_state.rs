@@ -1,6 +1,6 @@
 //! Another member of the cluster: its URLs, its [`Link`], and the tasks that carry out what the link decides.
 
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::task::Waker;
 use std::time::{Duration, Instant};
@@ -14,6 +14,7 @@ use tokio::sync::Notify;
 use usage::connections::Reason;
 
 use super::client::{self, Host};
+use super::own_loop::OwnLoop;
 use super::{Peers, pipeline, probe, stream_reader};
 use crate::metrics::Counter;
 use crate::stats::Stats;
@@ -69,6 +70,8 @@ pub struct Peer {
     stats: Arc<Stats>,
     location: Mutex<Location>,
     pub(super) link: Mutex<Link<WriterHandle>>,
+    /// Runs the streams in both directions.
+    pub(super) runtime: tokio::runtime::Handle,
     /// The moment from which the link counts time.
     start: Instant,
     /// Notified when a [`link::Lane`] has work.
@@ -94,6 +97,9 @@ impl Peer {
         let local = peers.identity().id;
         let (local_id, remote_id) = (local.to_string(), id.to_string());
         log::info!("starting remote peer", "remote-peer-id" = remote_id.clone());
+        let thread_name = || format!("peer-{}", peers.0.own_loops.fetch_add(1, Ordering::Relaxed) + 1);
+        let own_loop = if is_remote { None } else { OwnLoop::start(thread_name()) };
+
         let peer = Arc::new(Peer {
             id,
             is_remote,
@@ -101,6 +107,7 @@ impl Peer {
             stats: peers.0.deps.stats.clone(),
             location: Mutex::new(Location { urls: Arc::new(urls.to_vec()), ..Location::default() }),
             link: Mutex::default(),
+            runtime: own_loop.as_ref().map_or(&peers.0.deps.runtime, OwnLoop::runtime).clone(),
             start: Instant::now(),
             lanes: Default::default(),
             link_check: tokio::sync::Mutex::default(),
@@ -116,7 +123,8 @@ impl Peer {
             peers.metrics().etcd_network_known_peers.with(&[&local_id, &remote_id]).set(1.0);
             peers.metrics().etcd_network_active_peers.with(&[&local_id, &remote_id]).set(0.0);
             for kind in Kind::ALL {
-                tasks.push(peers.spawn(stream_reader::run(peers.clone(), peer.clone(), kind)));
+                let read = stream_reader::run(peers.clone(), peer.clone(), kind);
+                tasks.push(peers.spawn_on(&peer.runtime, read).abort_handle());
             }
             tasks.push(peers.spawn(probe::run(peers.clone(), peer.clone())));
             let detector = peers.0.deps.failover.clone();
@@ -124,6 +132,13 @@ impl Peer {
                 detector.map(|detector| peers.spawn(detector.watch_host(peers.clone(), peer.clone()))),
             );
         }
+        // The own loop lasts as long as this task, so it ends with the peer or with the shared loop.
+        tasks.extend(own_loop.map(|own_loop| {
+            peers.spawn(async move {
+                let _running = own_loop;
+                std::future::pending().await
+            })
+        }));
         *peer.tasks.lock() = tasks;
         let what = if is_remote { "added new remote peer" } else { "added remote peer" };
         log::info!(

@@ -21,6 +21,7 @@ use thiserror::Error;
 use tokio::sync::{mpsc, oneshot};
 use wal::codec;
 
+use super::own_loop::OwnLoop;
 use super::{Peer, Peers, Rejected, client, pipeline};
 use crate::copy::{CHUNKS_MAX, CopyError, CopyWriter, PinnedCopy, STALL_TIMEOUT};
 use crate::metrics::Metrics;
@@ -62,7 +63,8 @@ pub const INCOMING_MAX: usize = 8;
 
 /// Sends a snapshot with the database `source`, and reports the result to the node.
 pub(super) fn send(peers: Peers, message: Message, source: SnapshotSource) {
-    peers.clone().spawn(async move {
+    let transport = peers.clone();
+    let transfer = async move {
         let to = message.to;
         let ok = match peers.get(to) {
             Some(peer) => {
@@ -82,6 +84,13 @@ pub(super) fn send(peers: Peers, message: Message, source: SnapshotSource) {
             None => false,
         };
         peers.input(Input::SnapshotSent { peer: to, ok });
+    };
+
+    transport.clone().spawn(async move {
+        match OwnLoop::start("peer-snapshot".into()) {
+            Some(own_loop) => transport.run_on(own_loop.runtime(), transfer).await,
+            None => transfer.await,
+        }
     });
 }
 

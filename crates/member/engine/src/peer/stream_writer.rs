@@ -1,12 +1,14 @@
 //! Sends messages to a peer over a stream that the peer has opened. A stream is the endless body of a response. It is
 //! written without hyper, so that any thread can send a message.
 
-use std::io::{self, Write as _};
+use std::collections::VecDeque;
+use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
+use bytes::{Buf, Bytes};
 use grpc::listener::Socket;
 use http::{Response, Version};
 use logging as log;
@@ -22,10 +24,8 @@ use super::{Peer, Peers};
 
 /// Interval of keep-alives: a third of the shortest read timeout that a member can have.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(5000 / 3);
-/// Capacity that the output buffer keeps while a stream is idle.
-const IDLE_BYTES_MAX: usize = 256 << 10;
-/// Longer pieces are written without a copy.
-const COPIED_BYTES_MAX: usize = 64 << 10;
+/// The most pieces in one write.
+const SLICES_MAX: usize = 16;
 
 /// A request of a peer for a stream.
 pub struct StreamRequest {
@@ -47,17 +47,20 @@ struct Writer {
     is_chunked: bool,
     encoder: Encoder,
     taken: Vec<Message>,
+    /// Encoded messages for the next chunk.
     pieces: ChunkBuffer,
-    /// Bytes for the socket, and how many of them it has taken.
-    output: Vec<u8>,
-    written: usize,
-    /// What is written before `output`.
-    spliced: std::collections::VecDeque<bytes::Bytes>,
+    /// Bytes for the socket.
+    output: VecDeque<Bytes>,
     has_ended: bool,
 }
 
 /// Writes `head`, and then messages until the stream ends.
 pub async fn run(peers: Peers, request: StreamRequest, head: Response<()>, socket: Socket) {
+    let runtime = request.peer.runtime.clone();
+    peers.run_on(&runtime, write(peers.clone(), request, head, socket)).await;
+}
+
+async fn write(peers: Peers, request: StreamRequest, head: Response<()>, socket: Socket) {
     let StreamRequest { peer, kind, host } = request;
     let is_from_peer_host = peer.host() == Some(host);
     let stream = peer.link.lock().attach(kind, is_from_peer_host, peer.now());
@@ -83,9 +86,7 @@ pub async fn run(peers: Peers, request: StreamRequest, head: Response<()>, socke
         encoder: Encoder::new(kind),
         taken: Vec::new(),
         pieces: ChunkBuffer::default(),
-        output: encode_head(&head),
-        written: 0,
-        spliced: Default::default(),
+        output: [encode_head(&head).into()].into(),
         has_ended: false,
     }));
     if let Some((.., handle)) = peer.link.lock().writers(kind).find(|(number, ..)| *number == stream) {
@@ -138,31 +139,40 @@ impl Writer {
     /// Writes until the queue is empty or the socket is full. Returns ready when the stream has ended.
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
-            while let Some(piece) = self.spliced.front_mut() {
-                match ready!(Pin::new(&mut self.socket).poll_write(cx, piece))? {
-                    count if count == piece.len() => drop(self.spliced.pop_front()),
-                    0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                    count => bytes::Buf::advance(piece, count),
-                }
-            }
-            while self.written < self.output.len() {
-                match ready!(Pin::new(&mut self.socket).poll_write(cx, &self.output[self.written..]))? {
-                    0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                    count => self.written += count,
-                }
+            while !self.output.is_empty() {
+                ready!(self.poll_write_output(cx))?;
             }
             ready!(Pin::new(&mut self.socket).poll_flush(cx))?;
-            self.output.clear();
-            self.written = 0;
             if self.has_ended {
                 return Pin::new(&mut self.socket).poll_shutdown(cx);
             }
-            ready!(self.poll_chunk(cx))?;
+            ready!(self.poll_chunk(cx));
         }
     }
 
+    /// Writes a part of the output, without joining its pieces first.
+    fn poll_write_output(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let mut slices = [IoSlice::new(&[]); SLICES_MAX];
+        let count = self.output.len().min(SLICES_MAX);
+        for (slice, piece) in slices.iter_mut().zip(&self.output) {
+            *slice = IoSlice::new(piece);
+        }
+
+        let mut written = ready!(Pin::new(&mut self.socket).poll_write_vectored(cx, &slices[..count]))?;
+        if written == 0 {
+            return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
+        }
+        while let Some(piece) = self.output.pop_front_if(|piece| piece.len() <= written) {
+            written -= piece.len();
+        }
+        if let Some(piece) = self.output.front_mut() {
+            piece.advance(written);
+        }
+        Poll::Ready(Ok(()))
+    }
+
     /// Fills the output with the next chunk, which is empty at the end of the stream.
-    fn poll_chunk(&mut self, cx: &Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_chunk(&mut self, cx: &Context<'_>) -> Poll<()> {
         let is_open = match self.peer.link.lock().take(self.kind, self.stream, &mut self.taken) {
             Some(handle) if self.taken.is_empty() => {
                 handle.task = Some(cx.waker().clone());
@@ -171,30 +181,18 @@ impl Writer {
             handle => handle.is_some(),
         };
         for message in self.taken.drain(..) {
-            self.encoder.put(&message, &mut self.peers.0.entries.lock(), &mut self.pieces);
+            self.encoder.put(&message, &mut self.pieces);
         }
         if self.pieces.is_empty() && is_open {
-            self.output.shrink_to(IDLE_BYTES_MAX);
             return Poll::Pending;
         }
         self.has_ended = self.pieces.is_empty();
         self.peer.sent_bytes.add(self.pieces.len() as u64);
-        self.output.reserve(self.pieces.len().min(COPIED_BYTES_MAX) + 32);
         if self.is_chunked {
-            write!(self.output, "{:x}\r\n", self.pieces.len())?;
+            self.pieces.frame_as_chunk();
         }
-        while let Some(piece) = self.pieces.next_piece() {
-            if piece.len() > COPIED_BYTES_MAX {
-                self.spliced.extend([bytes::Bytes::copy_from_slice(&self.output), piece]);
-                self.output.clear();
-            } else {
-                self.output.extend_from_slice(&piece);
-            }
-        }
-        if self.is_chunked {
-            self.output.extend(b"\r\n");
-        }
-        Poll::Ready(Ok(()))
+        self.output.extend(std::iter::from_fn(|| self.pieces.next_piece()));
+        Poll::Ready(())
     }
 
     /// Returns ready when the peer has closed the connection. It sends nothing after its request.

@@ -27,9 +27,9 @@ fn append(term: u64, index: u64, log_term: u64, entries: Vec<Entry>, commit: u64
 }
 
 fn encode_all(kind: Kind, messages: &[Message]) -> Vec<u8> {
-    let (mut encoder, mut last, mut out) =
-        (Encoder::new(kind), LastEntries::default(), ChunkBuffer::default());
-    messages.iter().for_each(|message| encoder.put(message, &mut last, &mut out));
+    let mut encoder = Encoder::new(kind);
+    let mut out = ChunkBuffer::default();
+    messages.iter().for_each(|message| encoder.put(message, &mut out));
     drain(out)
 }
 
@@ -138,15 +138,15 @@ fn malformed_streams_are_errors() {
 }
 
 #[test]
-fn encoded_entries_are_cached_until_they_differ() {
-    let mut last = LastEntries::default();
-    let entries = vec![entry(2, 5, b"x"), entry(2, 6, b"y")];
-    let first = last.encoded(&entries);
-    assert_eq!(first.as_ptr(), last.encoded(&entries).as_ptr());
-    let replaced = vec![entry(2, 5, b"x"), entry(3, 6, b"y")];
-    assert_ne!(first, last.encoded(&replaced));
-    assert_ne!(first, last.encoded(&entries[1..]));
-    assert_eq!(first, last.encoded(&entries));
+fn long_entry_is_framed_as_a_chunk_without_a_copy() {
+    let data = Bytes::from(vec![7; 30_000]);
+    let mut out = ChunkBuffer::default();
+    out.byte(b'a');
+    out.add(&data);
+    out.frame_as_chunk();
+
+    assert!(out.done.iter().any(|piece| piece.as_ptr() == data.as_ptr()));
+    assert_eq!(drain(out), [b"7531\r\na", &data[..], b"\r\n"].concat());
 }
 
 fn messages() -> impl Strategy<Value = Vec<Message>> {
