@@ -327,6 +327,18 @@ fn kubernetes_keeps_other_keys_and_compacts_only_on_request() {
 }
 
 #[test]
+fn kubernetes_loads_complete_their_reads_with_and_without_prev_kv() {
+    let (_dir, cluster) = start(1, &[]);
+    for line in ["kubernetes --key-space-size=20 --list-interval=100ms", "nodes --nodes=20 --stock-percent=1"]
+    {
+        for flag in ["", "--prev-kv"] {
+            let report = succeed(&format!("{line} --duration=1s {flag}"), &cluster.endpoints());
+            assert!(report.matches("Requests/sec:").count() >= 3 && !report.contains("Error"), "{report}");
+        }
+    }
+}
+
+#[test]
 fn kubernetes_stops_at_the_size_limit_and_deletes_its_keys() {
     let (_dir, cluster) = start(1, &[]);
     let line = "kubernetes --duration=1h --key-space-size=20 --db-size-max=300000";

@@ -15,7 +15,7 @@ use super::job::Job;
 use super::recorder::{Recorder, Section};
 use super::{Command, KEY_SPACE_SIZE, Run, reject, servers};
 use crate::Result;
-use crate::kubernetes::{Objects, Observer, Operation, Schedule, Workload};
+use crate::kubernetes::{Objects, Observer, Operation, Release, Schedule, Workload};
 use crate::nodes::{Model, Nodes};
 use crate::periodic::run_with_periodic;
 use crate::request;
@@ -29,8 +29,9 @@ pub static COMMAND: Command = Command {
         DB_SIZE_MAX,
         DURATION,
         default("5000", KEY_SPACE_SIZE),
-        flag("list-interval", Kind::Duration, "1s", "interval of lists of 500 keys (0 is never)"),
+        flag("list-interval", Kind::Duration, "1s", "interval of lists (0 is never)"),
         PREFIX,
+        PREV_KV,
         flag("rate", Kind::Int, "200", "writes per second (0 is the highest sustainable rate)"),
         flag("val-size-max", Kind::Int, "5000", "maximum length of a value in bytes"),
         flag("val-size-min", Kind::Int, "1000", "minimum length of a value in bytes"),
@@ -49,7 +50,7 @@ pub static NODES: Command = Command {
         flag("event-ttl", Kind::Duration, "1h1m0s", "time for which Kubernetes keeps an event"),
         flag("nodes", Kind::Int, "5000", "number of nodes, from which all rates follow"),
         PREFIX,
-        flag("prev-kv", Kind::Bool, "true", "watch with previous values, as before Kubernetes 1.38"),
+        PREV_KV,
         flag("size-percent", Kind::Int, "100", "size of pods (6 kB), nodes (8 kB) and events (700 bytes)"),
         flag("stock-percent", Kind::Int, "5", "share of the cluster's pods, nodes and events to store first"),
     ],
@@ -68,6 +69,12 @@ const DB_SIZE_MAX: Flag =
 const DURATION: Flag = flag("duration", Kind::Duration, "30s", "duration of the load");
 const PREFIX: Flag =
     flag("prefix", Kind::Text, "/benchmark/", "start of all keys; a random name for the run follows it");
+const PREV_KV: Flag = flag(
+    "prev-kv",
+    Kind::Bool,
+    "false",
+    "watch with previous values and read objects from etcd, as before Kubernetes 1.38",
+);
 
 /// The largest request size that etcd recommends.
 const VALUE_BYTES_MAX: usize = 10 << 20;
@@ -104,7 +111,7 @@ fn run_nodes(job: &Job<'_>) -> Result<Vec<Section>> {
         size_percent: within("size-percent", 1, 10_000)?,
         stock_percent: within("stock-percent", 1, 1000)?,
         event_ttl,
-        watches_prev_kv: job.flags.is_on("prev-kv"),
+        release: release(job),
     });
     run_guarded(job, &prefix, |must_stop| {
         let measured = nodes.fill(&job.targets[0], &Recorders::new(must_stop)).and_then(|()| {
@@ -129,6 +136,10 @@ fn run_nodes(job: &Job<'_>) -> Result<Vec<Section>> {
         let _ = nodes.revoke_leases(&job.targets[0]);
         measured
     })
+}
+
+fn release(job: &Job<'_>) -> Release {
+    if job.flags.is_on("prev-kv") { Release::Earlier } else { Release::Current }
 }
 
 fn random_prefix(job: &Job<'_>) -> String {
@@ -184,7 +195,7 @@ fn measure(job: &Job<'_>, objects: Objects, must_stop: &AtomicBool) -> Result<Ve
         compaction_interval: job.flags.duration("compact-interval"),
     };
     let _progress = terminal::progress::spinner("kubernetes");
-    let mut workload = Workload::start(&job.targets, objects, &Recorders::new(must_stop))?;
+    let mut workload = Workload::start(&job.targets, objects, release(job), &Recorders::new(must_stop))?;
     let mut recorders = Recorders::new(must_stop);
     workload.run(schedule, &mut recorders)?;
     let mut sections = vec![

@@ -1,21 +1,25 @@
-//! The writes and watches of an API server, and the checks of their responses.
+//! The writes of an API server, and the checks of their responses.
 use bytes::Bytes;
 use prost::Message;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::response_op::Response;
-use proto::etcdserverpb::watch_request::RequestUnion;
-use proto::etcdserverpb::{
-    Compare, RangeRequest, RequestOp, TxnRequest, TxnResponse, WatchCreateRequest, WatchRequest,
-    WatchResponse,
-};
+use proto::etcdserverpb::{Compare, RangeRequest, RequestOp, TxnRequest, TxnResponse};
 use proto::mvccpb::Event;
+use proto::mvccpb::event::EventType;
 
+use super::Release;
 use crate::{Result, request};
 
-/// Returns a transaction that makes a change if the key has `mod_revision`, and else reads the key.
-pub fn guarded(key: Bytes, mod_revision: i64, change: RequestOp) -> TxnRequest {
-    let get = RangeRequest { key: key.clone(), ..RangeRequest::default() };
+/// Returns a transaction that makes a change if the key has `mod_revision`. Before 1.38, it otherwise reads the key.
+pub fn guarded(key: Bytes, mod_revision: i64, change: RequestOp, release: Release) -> TxnRequest {
+    let failure = match release {
+        Release::Current => Vec::new(),
+        Release::Earlier => {
+            let get = RangeRequest { key: key.clone(), ..RangeRequest::default() };
+            vec![RequestOp { request: Some(Request::RequestRange(get)) }]
+        }
+    };
     TxnRequest {
         compare: vec![Compare {
             key,
@@ -25,44 +29,30 @@ pub fn guarded(key: Bytes, mod_revision: i64, change: RequestOp) -> TxnRequest {
             ..Compare::default()
         }],
         success: vec![change],
-        failure: vec![RequestOp { request: Some(Request::RequestRange(get)) }],
+        failure,
     }
 }
 
-/// Takes the revision of a key from the response to a [`guarded`] write. Fails if the compare has failed.
-pub fn refresh(mod_revision: &mut i64, response: Bytes) -> Result<()> {
+/// Takes the revision of a key from the response to a [`guarded`] write. Fails if the compare has failed, and then
+/// takes `watched_revision` unless the transaction has read the key.
+pub fn refresh(mod_revision: &mut i64, watched_revision: i64, response: Bytes) -> Result<()> {
     let response = TxnResponse::decode(response)?;
     if response.succeeded {
         *mod_revision = request::revision(response.header)?;
         return Ok(());
     }
-    if let Some(Response::ResponseRange(range)) = response.responses.into_iter().find_map(|op| op.response) {
-        *mod_revision = range.kvs.first().map_or(0, |kv| kv.mod_revision);
-    }
+
+    *mod_revision = match response.responses.into_iter().find_map(|op| op.response) {
+        Some(Response::ResponseRange(range)) => range.kvs.first().map_or(0, |kv| kv.mod_revision),
+        _ => watched_revision,
+    };
     Err("the key has changed since its last acknowledged write".into())
 }
 
-/// Returns a request that watches a prefix.
-pub fn watch(prefix: &str, start_revision: i64, prev_kv: bool) -> Vec<u8> {
-    let (key, range_end) = client::range::prefix(prefix.as_bytes());
-    let create = WatchCreateRequest { key, range_end, start_revision, prev_kv, ..Default::default() };
-    WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }.encode_to_vec()
-}
-
-/// Returns the events of a response, and advances `revision` to the last. Fails unless each has a newer revision.
-pub fn events_after(revision: &mut i64, response: Bytes) -> Result<Vec<Event>> {
-    let response = WatchResponse::decode(response)?;
-    if response.canceled {
-        let reason = if response.compact_revision > 0 { "compacted" } else { &response.cancel_reason };
-        return Err(format!("a watcher was canceled: {reason}").into());
-    }
-    for event in &response.events {
-        let last = std::mem::replace(revision, event.kv.as_ref().ok_or("an event has no key")?.mod_revision);
-        if *revision <= last {
-            return Err(format!("a watcher received revision {revision} after {last}").into());
-        }
-    }
-    Ok(response.events)
+/// Returns the `mod_revision` that a key has after an event, which is 0 after a delete.
+pub fn revision_after(event: &Event) -> i64 {
+    let put = event.kv.as_ref().filter(|_| event.r#type() == EventType::Put);
+    put.map_or(0, |kv| kv.mod_revision)
 }
 
 /// Returns the error for the end of a watch.

@@ -1,19 +1,30 @@
 //! The requests of Kubernetes' API servers, for the scenarios `kubernetes` and the command `benchmark kubernetes`.
 //!
-//! Each server has one connection. It carries a watch of all objects with their previous values, and an equal share of
-//! the writes, lists and compactions. A write is in progress until its response and all its events have arrived, so a
-//! server cannot gain throughput by letting its watchers fall behind.
+//! Each server has one connection. It carries a watch of all objects, and an equal share of the writes, lists and
+//! compactions. A write is in progress until its response and all its events have arrived, so a server cannot gain
+//! throughput by letting its watchers fall behind.
+pub mod cache;
 pub mod calls;
 mod objects;
 mod run;
 
 use std::time::{Duration, Instant};
 
+use cache::WatchCache;
 pub use objects::Objects;
 
 use crate::Result;
 use crate::request;
 use crate::wire::{Client, Target};
+
+/// The release of Kubernetes whose requests a load imitates.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Release {
+    /// Kubernetes 1.38. Reads wait for the watch cache, and a write that fails its compare reads nothing.
+    Current,
+    /// Reads get their objects from etcd, as does a write that fails its compare. Events have the previous value.
+    Earlier,
+}
 
 /// Rate and duration of a load. An interval of zero means never.
 #[derive(Clone, Copy)]
@@ -51,25 +62,32 @@ pub trait Observer {
 pub struct Workload {
     client: Client,
     objects: Objects,
-    /// Revision of the last event from each server. The watch of a server is the call with its index.
-    watched_revisions: Vec<i64>,
+    release: Release,
+    /// The cache of each server. Its watch is the call with its index.
+    caches: Vec<WatchCache>,
     next_call: u32,
 }
 
 impl Workload {
     /// Connects to the servers, creates the objects and starts to watch them.
-    pub fn start(targets: &[Target], mut objects: Objects, observer: &dyn Observer) -> Result<Workload> {
+    pub fn start(
+        targets: &[Target],
+        mut objects: Objects,
+        release: Release,
+        observer: &dyn Observer,
+    ) -> Result<Workload> {
         let mut client = Client::connect_all(targets, targets.len(), true)?;
         let mut revision = 0;
         while let Some(created) = objects.create_batch(&mut client)? {
             revision = created;
             observer.check()?;
         }
-        for server in 0..targets.len() {
-            client.call(server, request::WATCH, server as u32, &objects.watch(revision + 1), false);
-        }
-        let watched_revisions = vec![revision; targets.len()];
-        Ok(Workload { client, objects, watched_revisions, next_call: targets.len() as u32 })
+
+        let watch = cache::watch_request(&objects.prefix(), revision, release);
+        let streams = (0..targets.len())
+            .map(|server| client.call(server, request::WATCH, server as u32, &watch, false));
+        let caches = streams.map(|stream| WatchCache::new(stream, revision)).collect();
+        Ok(Workload { client, objects, release, caches, next_call: targets.len() as u32 })
     }
 
     /// Runs a load, and waits for all responses and events. Fails if an event is missing, repeated or out of order.

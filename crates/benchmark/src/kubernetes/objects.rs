@@ -6,8 +6,9 @@ use client::range::prefix_end;
 use fastrand::Rng;
 use prost::Message;
 use proto::etcdserverpb::{RangeRequest, TxnRequest, TxnResponse};
+use proto::mvccpb::Event;
 
-use super::calls;
+use super::{Release, calls};
 use crate::Result;
 use crate::request;
 use crate::wire::Client;
@@ -19,7 +20,7 @@ const BATCH_BYTES: usize = 256 << 10;
 /// A key, and the revision of its last known change.
 pub struct Object {
     number: usize,
-    pub mod_revision: i64,
+    mod_revision: i64,
 }
 
 /// Numbered keys below a prefix, with values of random sizes.
@@ -32,6 +33,8 @@ pub struct Objects {
     random: Rng,
     /// Objects without a write in progress.
     idle: Vec<Object>,
+    /// Revision of the last event of each object.
+    watched_revisions: Vec<i64>,
 }
 
 impl Objects {
@@ -40,7 +43,15 @@ impl Objects {
 
     pub fn new(prefix: &str, count: usize, value_bytes: RangeInclusive<usize>) -> Objects {
         let (content, random) = (request::value(*value_bytes.end()), Rng::with_seed(count as u64));
-        Objects { prefix: prefix.to_owned(), count, value_bytes, content, random, idle: Vec::new() }
+        Objects {
+            prefix: prefix.to_owned(),
+            count,
+            value_bytes,
+            content,
+            random,
+            idle: Vec::new(),
+            watched_revisions: Vec::new(),
+        }
     }
 
     /// Creates the next objects and returns their revision, or `None` if all exist.
@@ -53,6 +64,7 @@ impl Objects {
         let success = numbers.clone().map(|number| request::put_op(self.key(number), self.value())).collect();
         let response = client.unary(request::TXN, &TxnRequest { success, ..TxnRequest::default() })?;
         let mod_revision = request::revision(TxnResponse::decode(&*response)?.header)?;
+        self.watched_revisions.resize(numbers.end, mod_revision);
         self.idle.extend(numbers.map(|number| Object { number, mod_revision }));
         Ok(Some(mod_revision))
     }
@@ -62,12 +74,26 @@ impl Objects {
     }
 
     /// Takes a random idle object, and returns it with a transaction that updates it. There must be one.
-    pub(super) fn update(&mut self, call: u32) -> (Object, Vec<u8>) {
+    pub(super) fn update(&mut self, call: u32, release: Release) -> (Object, Vec<u8>) {
         let object = self.idle.swap_remove(self.random.usize(..self.idle.len()));
         let key = self.key(object.number);
         let value = [&call.to_be_bytes(), &self.value()[Objects::VALUE_BYTES_MIN..]].concat();
-        let txn = calls::guarded(key.clone(), object.mod_revision, request::put_op(key, value.into()));
+        let txn =
+            calls::guarded(key.clone(), object.mod_revision, request::put_op(key, value.into()), release);
         (object, txn.encode_to_vec())
+    }
+
+    /// Takes the response to an update. Fails if the object had changed.
+    pub(super) fn refresh(&self, object: &mut Object, response: Bytes) -> Result<()> {
+        calls::refresh(&mut object.mod_revision, self.watched_revisions[object.number], response)
+    }
+
+    /// Takes an event from the watch of the first server.
+    pub(super) fn observe(&mut self, event: &Event) {
+        let number = event.kv.as_ref().and_then(|kv| number_of(&kv.key));
+        if let Some(revision) = number.and_then(|number| self.watched_revisions.get_mut(number)) {
+            *revision = calls::revision_after(event);
+        }
     }
 
     /// Makes an object available for the next update.
@@ -87,9 +113,9 @@ impl Objects {
         self.count.min(PAGE_KEYS) * self.value_bytes.start()
     }
 
-    /// Returns a request that watches all objects.
-    pub(super) fn watch(&self, start_revision: i64) -> Vec<u8> {
-        calls::watch(&self.prefix, start_revision, true)
+    /// Returns the prefix of the kind.
+    pub(super) fn prefix(&self) -> String {
+        format!("{}pods/", self.prefix)
     }
 
     fn key(&self, number: usize) -> Bytes {
@@ -99,6 +125,10 @@ impl Objects {
     fn value(&mut self) -> Bytes {
         self.content.slice(..self.random.usize(self.value_bytes.clone()))
     }
+}
+
+fn number_of(key: &[u8]) -> Option<usize> {
+    str::from_utf8(key).ok()?.rsplit_once('-')?.1.parse().ok()
 }
 
 /// Returns the number of the call that has written a value.

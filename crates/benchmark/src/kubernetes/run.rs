@@ -7,8 +7,9 @@ use bytes::Bytes;
 use prost::Message;
 use proto::etcdserverpb::CompactionRequest;
 
+use super::cache::{self, WatchCache};
 use super::objects::{Object, call_of};
-use super::{Observer, Operation, Schedule, Workload, calls};
+use super::{Observer, Operation, Release, Schedule, Workload, calls};
 use crate::Result;
 use crate::request;
 use crate::wire::Event;
@@ -31,7 +32,10 @@ struct Call {
 
 enum Kind {
     Write(Object),
+    /// A page of objects from etcd.
     List,
+    /// The first step of a list from the cache of the server with this index.
+    Revision(usize),
     Compaction,
 }
 
@@ -71,6 +75,8 @@ pub struct Run<'a> {
     /// As in Kubernetes, a compaction keeps the revisions since the previous one.
     compact_revision: i64,
     calls: HashMap<u32, Call>,
+    /// `None` unless a list waits for a cache.
+    next_progress_request: Option<Instant>,
 }
 
 impl<'a> Run<'a> {
@@ -83,6 +89,7 @@ impl<'a> Run<'a> {
             compactions: Ticker::new(schedule.compaction_interval),
             compact_revision: watched_by_all(workload),
             calls: HashMap::new(),
+            next_progress_request: None,
             workload,
             observer,
         }
@@ -93,7 +100,7 @@ impl<'a> Run<'a> {
             self.send_due();
             self.receive(self.next_due())?;
         }
-        while !self.calls.is_empty() {
+        while !self.calls.is_empty() || self.workload.caches.iter().any(|cache| cache.waiting_reads() > 0) {
             if self.end.elapsed() > DRAIN_TIMEOUT {
                 let responses = self.calls.values().filter(|call| !call.has_ended).count();
                 let events: usize = self.calls.values().map(|call| call.missing_events).sum();
@@ -123,9 +130,12 @@ impl<'a> Run<'a> {
                 let request = CompactionRequest { revision, physical: false };
                 (Kind::Compaction, request.encode_to_vec(), self.compactions.advance())
             } else if self.lists.is_due(now) {
-                (Kind::List, self.workload.objects.list(), self.lists.advance())
+                let (nth, started) = self.lists.advance();
+                let (kind, request) = self.list(nth);
+                (kind, request, (nth, started))
             } else if can_write && self.writes.due.is_none_or(|due| due <= now) {
-                let (object, request) = self.workload.objects.update(self.workload.next_call);
+                let (object, request) =
+                    self.workload.objects.update(self.workload.next_call, self.workload.release);
                 (Kind::Write(object), request, self.writes.advance())
             } else {
                 return;
@@ -134,11 +144,22 @@ impl<'a> Run<'a> {
         }
     }
 
+    fn list(&mut self, nth: usize) -> (Kind, Vec<u8>) {
+        let Workload { objects, release, caches, .. } = self.workload;
+        match release {
+            Release::Current => (
+                Kind::Revision(nth % caches.len()),
+                cache::revision_request(&objects.prefix()).encode_to_vec(),
+            ),
+            Release::Earlier => (Kind::List, objects.list()),
+        }
+    }
+
     /// Sends the `nth` request of its kind. The servers take turns.
     fn send(&mut self, kind: Kind, request: &[u8], nth: usize, started: Instant) {
         let (method, missing_events) = match kind {
-            Kind::Write(_) => (request::TXN, self.workload.watched_revisions.len()),
-            Kind::List => (request::RANGE, 0),
+            Kind::Write(_) => (request::TXN, self.workload.caches.len()),
+            Kind::List | Kind::Revision(_) => (request::RANGE, 0),
             Kind::Compaction => (request::COMPACT, 0),
         };
         let number = self.workload.next_call;
@@ -149,6 +170,7 @@ impl<'a> Run<'a> {
     }
 
     fn receive(&mut self, deadline: Instant) -> Result<()> {
+        let deadline = self.next_progress_request.map_or(deadline, |next| next.min(deadline));
         let mut events = Vec::new();
         self.workload.client.poll_until(deadline.min(Instant::now() + CHECK_INTERVAL), &mut events)?;
         for event in events {
@@ -160,6 +182,10 @@ impl<'a> Run<'a> {
                 Event::Ended { call, result } => self.handle_end(call, result)?,
             }
         }
+
+        let Workload { client, caches, .. } = self.workload;
+        self.next_progress_request =
+            caches.iter_mut().filter_map(|cache| cache.serve_reads(client, self.observer)).min();
         self.observer.check()
     }
 
@@ -172,7 +198,7 @@ impl<'a> Run<'a> {
         match (&mut call.kind, result) {
             (Kind::Write(object), result) => {
                 let result = result.and_then(|()| {
-                    calls::refresh(&mut object.mod_revision, response).map_err(|e| e.to_string())
+                    self.workload.objects.refresh(object, response).map_err(|e| e.to_string())
                 });
                 if result.is_err() {
                     call.missing_events = 0;
@@ -182,7 +208,12 @@ impl<'a> Run<'a> {
             (Kind::List, Ok(())) if response.len() < self.workload.objects.page_bytes_min() => {
                 self.observer.record(Operation::List, call.started, Err("the page is incomplete".into()));
             }
-            (Kind::List, result) => self.observer.record(Operation::List, call.started, result),
+            (Kind::Revision(server), Ok(())) => {
+                self.workload.caches[*server].add_read(response, call.started)?
+            }
+            (Kind::List | Kind::Revision(_), result) => {
+                self.observer.record(Operation::List, call.started, result)
+            }
             // The revision is compacted already if there were no writes, or if another client compacts too.
             (Kind::Compaction, Err(error)) if !error.ends_with("has been compacted") => {
                 return Err(format!("compaction: {error}").into());
@@ -194,7 +225,11 @@ impl<'a> Run<'a> {
     }
 
     fn handle_events(&mut self, server: usize, response: Bytes) -> Result<()> {
-        for event in calls::events_after(&mut self.workload.watched_revisions[server], response)? {
+        for event in self.workload.caches[server].receive(response)? {
+            if server == 0 {
+                self.workload.objects.observe(&event);
+            }
+
             let number = event
                 .kv
                 .and_then(|kv| call_of(&kv.value))
@@ -202,7 +237,10 @@ impl<'a> Run<'a> {
             // A write that has timed out may be applied nevertheless.
             let Some(call) = self.calls.get_mut(&number) else { continue };
             call.missing_events = call.missing_events.checked_sub(1).ok_or("a write has too many events")?;
-            let result = event.prev_kv.map(drop).ok_or_else(|| "the event has no previous value".into());
+            let result = match (self.workload.release, event.prev_kv) {
+                (Release::Earlier, None) => Err("the event has no previous value".into()),
+                _ => Ok(()),
+            };
             self.observer.record(Operation::Event, call.started, result);
             self.remove_if_complete(number);
         }
@@ -221,5 +259,5 @@ impl<'a> Run<'a> {
 
 /// Returns the last revision that all watchers have received.
 fn watched_by_all(workload: &Workload) -> i64 {
-    workload.watched_revisions.iter().copied().min().unwrap_or(0)
+    workload.caches.iter().map(WatchCache::event_revision).min().unwrap_or(0)
 }

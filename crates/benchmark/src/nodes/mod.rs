@@ -27,6 +27,8 @@ const BATCH_BYTES: usize = 400_000;
 #[derive(Clone, Default)]
 struct Object {
     mod_revision: i64,
+    /// The `mod_revision` according to the watch of the first server.
+    watched_revision: i64,
     /// Number of writes so far.
     writes: usize,
     is_busy: bool,
@@ -80,7 +82,11 @@ impl Nodes {
                 if let Some(objects) = self.objects.get_mut(kind as usize) {
                     objects.resize(
                         first + txn.success.len(),
-                        Object { mod_revision: self.revision, ..Object::default() },
+                        Object {
+                            mod_revision: self.revision,
+                            watched_revision: self.revision,
+                            ..Object::default()
+                        },
                     );
                 }
                 progress.add(txn.success.len() as u64);

@@ -3,6 +3,8 @@
 //! Kubelets fix the rates of renewals and of node states. The others are assumed, because nobody publishes them.
 use std::time::Duration;
 
+use crate::kubernetes::Release;
+
 /// A pod is marked, deleted, created under a new name, bound, and gets three states.
 pub const POD_WRITES: usize = 7;
 pub const EVENTS_PER_LEASE: usize = 1000;
@@ -31,7 +33,7 @@ pub struct Model {
     /// Share of the pods, nodes and events that exists at the start.
     pub stock_percent: usize,
     pub event_ttl: Duration,
-    pub watches_prev_kv: bool,
+    pub release: Release,
 }
 
 impl Model {
@@ -91,5 +93,32 @@ impl Model {
         }
         let name = fastrand::Rng::with_seed((generation as u64) << 32 | number as u64).u32(..);
         format!("{prefix}team-{:03}/worker-{name:08x}-{number:07}-{generation}", number % 200)
+    }
+}
+
+/// Returns the number from which [`Model::key`] has made a key of a watched kind.
+pub fn number_of(kind: Kind, key: &[u8]) -> Option<usize> {
+    let mut parts = str::from_utf8(key).ok()?.rsplit('-');
+    let digits = if kind == Kind::Pod { parts.nth(1)? } else { parts.next()?.split_once('.')?.0 };
+    digits.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn number_is_found_in_the_keys_of_all_watched_kinds() {
+        let model = Model {
+            prefix: "/a-1.b/".into(),
+            nodes: 1,
+            size_percent: 100,
+            stock_percent: 5,
+            event_ttl: Duration::ZERO,
+            release: Release::Current,
+        };
+        for kind in Kind::WATCHED {
+            assert_eq!(number_of(kind, model.key(kind, 4711, 3).as_bytes()), Some(4711));
+        }
     }
 }

@@ -9,9 +9,10 @@ use proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, LeaseGrantResponse, RangeRequest, RequestOp,
 };
 
-use super::model::{EVENTS_PER_LEASE, Kind, POD_WRITES};
+use super::model::{EVENTS_PER_LEASE, Kind, POD_WRITES, number_of};
 use super::{Nodes, grant_request};
-use crate::kubernetes::{Observer, Operation, calls};
+use crate::kubernetes::cache::{self, WatchCache};
+use crate::kubernetes::{Observer, Operation, Release, calls};
 use crate::wire::{Client, Event, Target};
 use crate::{Result, request};
 
@@ -29,6 +30,8 @@ const STRIDE: usize = 2_147_483_647;
 enum Call {
     /// The `nth` request of a kind.
     Nth(Kind, usize),
+    /// The first step of the `nth` get, if that is served from the cache.
+    Revision(usize),
     Grant,
     Compaction,
 }
@@ -44,7 +47,7 @@ struct Tally {
 /// Its call has the number of its position.
 struct Watch {
     kind: Kind,
-    revision: i64,
+    cache: WatchCache,
     events: usize,
 }
 
@@ -76,9 +79,9 @@ impl<'a> Run<'a> {
         let mut client = Client::connect_all(targets, servers * Kind::ALL.len(), true)?;
         let mut watches = Vec::new();
         for kind in Kind::WATCHED.into_iter().flat_map(|kind| std::iter::repeat_n(kind, servers)) {
-            let watch = calls::watch(&nodes.model.prefix_of(kind), revision + 1, nodes.model.watches_prev_kv);
-            client.call(watches.len(), request::WATCH, watches.len() as u32, &watch, false);
-            watches.push(Watch { kind, revision, events: 0 });
+            let watch = cache::watch_request(&nodes.model.prefix_of(kind), revision, nodes.model.release);
+            let stream = client.call(watches.len(), request::WATCH, watches.len() as u32, &watch, false);
+            watches.push(Watch { kind, cache: WatchCache::new(stream, revision), events: 0 });
         }
         Ok(Run {
             nodes,
@@ -100,15 +103,17 @@ impl<'a> Run<'a> {
         let mut events = Vec::new();
         loop {
             let now = self.start.elapsed();
+            let next_progress_request = self.serve_reads();
             self.compact_if_due(now);
             let next = Kind::ALL
                 .into_iter()
                 .filter_map(|kind| self.send_due(kind, now))
+                .chain(next_progress_request)
                 .fold(now + CHECK_INTERVAL, Duration::min);
             let missing =
                 |watch: &Watch| self.tallies[watch.kind as usize].succeeded.saturating_sub(watch.events);
             match (self.calls.len(), self.watches.iter().map(missing).sum::<usize>()) {
-                (0, 0) if now >= self.duration => return Ok(()),
+                (0, 0) if now >= self.duration && next_progress_request.is_none() => return Ok(()),
                 (responses, events) if now > self.duration + DRAIN_TIMEOUT => {
                     return Err(format!(
                         "{responses} responses and {events} events did not arrive; try fewer --nodes"
@@ -130,6 +135,18 @@ impl<'a> Run<'a> {
             }
             self.observer.check()?;
         }
+    }
+
+    /// Returns the time of the next progress request, if gets still wait for a cache.
+    fn serve_reads(&mut self) -> Option<Duration> {
+        let caches = self.watches.iter_mut().map(|watch| &mut watch.cache);
+        let next = caches.filter_map(|cache| cache.serve_reads(&mut self.client, self.observer)).min()?;
+        Some(next - self.start)
+    }
+
+    /// Returns the position of the connection, and of the watch, that the `nth` request of a kind uses.
+    fn position(&self, kind: Kind, nth: usize) -> usize {
+        kind as usize * self.servers + nth % self.servers
     }
 
     fn due(&self, kind: Kind, nth: usize) -> Duration {
@@ -171,6 +188,12 @@ impl<'a> Run<'a> {
     }
 
     fn send_request(&mut self, kind: Kind, nth: usize, number: usize, due: Duration) {
+        let release = self.nodes.model.release;
+        if kind == Kind::Get && release == Release::Current {
+            let request = cache::revision_request(&self.nodes.model.prefix_of(kind));
+            return self.send(Call::Revision(nth), request::RANGE, &request);
+        }
+
         let (mut generation, mut mod_revision, mut deletes) = (1, 0, false);
         if let Some(object) = self.nodes.objects.get_mut(kind as usize).map(|all| &mut all[number]) {
             // The second write of a pod deletes it.
@@ -192,7 +215,7 @@ impl<'a> Run<'a> {
         } else {
             self.nodes.put(kind, key.clone(), nth, due)
         };
-        self.send(Call::Nth(kind, nth), request::TXN, &calls::guarded(key, mod_revision, change));
+        self.send(Call::Nth(kind, nth), request::TXN, &calls::guarded(key, mod_revision, change, release));
 
         let model = &self.nodes.model;
         let per_lease = (model.per_second(kind) * model.event_ttl.as_secs_f64() / 3.0) as usize;
@@ -210,8 +233,11 @@ impl<'a> Run<'a> {
     }
 
     fn send(&mut self, call: Call, method: &str, request: &impl Message) {
-        let (kind, nth) = if let Call::Nth(kind, nth) = call { (kind, nth) } else { (Kind::Get, 0) };
-        let connection = kind as usize * self.servers + nth % self.servers;
+        let connection = match call {
+            Call::Nth(kind, nth) => self.position(kind, nth),
+            Call::Revision(nth) => self.position(Kind::Node, nth),
+            Call::Grant | Call::Compaction => self.position(Kind::Get, 0),
+        };
         self.client.call(connection, method, self.next_call, &request.encode_to_vec(), true);
         self.calls.insert(self.next_call, (call, Bytes::new()));
         self.next_call += 1;
@@ -228,6 +254,15 @@ impl<'a> Run<'a> {
                 }
                 self.tallies[kind as usize].in_progress -= 1;
                 self.record(kind, nth, result);
+            }
+            (Call::Revision(nth), result) => {
+                self.tallies[Kind::Get as usize].in_progress -= 1;
+                let started = self.start + self.due(Kind::Get, nth);
+                let watch = self.position(Kind::Node, nth);
+                match result {
+                    Ok(()) => self.watches[watch].cache.add_read(response, started)?,
+                    Err(error) => self.observer.record(Operation::List, started, Err(error)),
+                }
             }
             (Call::Grant, Ok(())) => self.nodes.leases.push(LeaseGrantResponse::decode(response)?.id),
             // Another client may compact too.
@@ -248,7 +283,8 @@ impl<'a> Run<'a> {
         let mut event = super::Object::default();
         let object = self.nodes.objects.get_mut(kind as usize).map_or(&mut event, |all| &mut all[number]);
         object.is_busy = false;
-        calls::refresh(&mut object.mod_revision, response?).map_err(|error| error.to_string())?;
+        calls::refresh(&mut object.mod_revision, object.watched_revision, response?)
+            .map_err(|error| error.to_string())?;
         self.nodes.revision = self.nodes.revision.max(object.mod_revision);
         object.writes += 1;
         if kind == Kind::Pod && object.writes % POD_WRITES == 2 {
@@ -268,9 +304,17 @@ impl<'a> Run<'a> {
     }
 
     fn handle_events(&mut self, watch: usize, response: Bytes) -> Result<()> {
+        let is_first_server = watch.is_multiple_of(self.servers);
         let watch = &mut self.watches[watch];
-        for event in calls::events_after(&mut watch.revision, response)? {
+        for event in watch.cache.receive(response)? {
             watch.events += 1;
+            if is_first_server
+                && let Some(number) = event.kv.as_ref().and_then(|kv| number_of(watch.kind, &kv.key))
+                && let Some(object) = self.nodes.objects[watch.kind as usize].get_mut(number)
+            {
+                object.watched_revision = calls::revision_after(&event);
+            }
+
             // A delete has no value.
             if let Some(due_ns) = event.kv.and_then(|mut kv| kv.value.try_get_u64().ok()) {
                 self.observer.record(Operation::Event, self.start + Duration::from_nanos(due_ns), Ok(()));

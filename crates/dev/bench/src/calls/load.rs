@@ -2,9 +2,11 @@
 //!
 //! Each member has a connection for each resource, and the writes go to the members in turn. Three of five writes cause
 //! a watch event on every member, and every eighth is followed by a get.
+use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use benchmark::kubernetes::calls;
+use benchmark::kubernetes::cache::{self, WatchCache};
+use benchmark::kubernetes::{Release, calls};
 use benchmark::request;
 use benchmark::wire::{Client, Event, FlowControl, Target};
 use bytes::Bytes;
@@ -16,6 +18,8 @@ use crate::Result;
 /// Time between writes. It does not divide the heartbeat interval, so that writes meet heartbeats in all phases.
 const INTERVAL: Duration = Duration::from_millis(21);
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// The baselines count the more expensive requests, whose events have the previous value.
+const RELEASE: Release = Release::Earlier;
 const KEYS: usize = 60;
 const WRITES_PER_GET: usize = 8;
 /// The number of each call that is not a watch.
@@ -39,8 +43,8 @@ pub struct Load {
     client: Client,
     members: usize,
     mod_revisions: [i64; KEYS],
-    /// The revision of the last event on each connection. A watch call has the number of its connection.
-    watch_revisions: Vec<i64>,
+    /// The watches by their calls, which have the number of their connection.
+    watches: HashMap<u32, WatchCache>,
     expected_events: usize,
     received_events: usize,
     is_call_pending: bool,
@@ -54,11 +58,13 @@ impl Load {
         let targets: Vec<Target> = ports.iter().map(target).collect();
         let connections = RESOURCES.len() * ports.len();
         let mut client = Client::connect_all(&targets, connections, true)?;
+        let mut watches = HashMap::new();
         for connection in 0..connections {
             let resource = &RESOURCES[connection / ports.len()];
             if resource.is_watched {
-                let watch = calls::watch(resource.prefix, 1, true);
-                client.call(connection, request::WATCH, connection as u32, &watch, false);
+                let watch = cache::watch_request(resource.prefix, 0, RELEASE);
+                let stream = client.call(connection, request::WATCH, connection as u32, &watch, false);
+                watches.insert(connection as u32, WatchCache::new(stream, 0));
             }
         }
 
@@ -66,7 +72,7 @@ impl Load {
             client,
             members: ports.len(),
             mod_revisions: [0; KEYS],
-            watch_revisions: vec![0; connections],
+            watches,
             expected_events: 0,
             received_events: 0,
             is_call_pending: false,
@@ -106,9 +112,9 @@ impl Load {
             self.expected_events += self.members;
         }
         let put = request::put_op(key.clone(), request::value(resource.value_bytes));
-        let txn = calls::guarded(key.clone(), self.mod_revisions[number], put);
+        let txn = calls::guarded(key.clone(), self.mod_revisions[number], put, RELEASE);
         let response = self.call(connection, request::TXN, &txn)?;
-        calls::refresh(&mut self.mod_revisions[number], response)?;
+        calls::refresh(&mut self.mod_revisions[number], 0, response)?;
         Ok((connection, key))
     }
 
@@ -146,8 +152,8 @@ impl Load {
                     self.is_call_pending = false;
                 }
                 Event::Message { call, body, .. } => {
-                    let revision = &mut self.watch_revisions[call as usize];
-                    self.received_events += calls::events_after(revision, body.into())?.len();
+                    let watch = self.watches.get_mut(&call).ok_or("a response belongs to no call")?;
+                    self.received_events += watch.receive(body.into())?.len();
                 }
                 Event::Ended { result, .. } => return Err(calls::watch_ended(result).into()),
             }

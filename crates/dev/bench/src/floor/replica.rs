@@ -19,7 +19,6 @@ pub enum Message {
     Append,
     Acknowledge,
     Commit,
-    /// Has the new and the previous value.
     Event,
 }
 
@@ -30,8 +29,7 @@ impl Message {
     fn encoded_bytes(self) -> usize {
         match self {
             Message::Acknowledge | Message::Commit => 1,
-            Message::Propose | Message::Append => 1 + VALUE_BYTES,
-            Message::Event => 1 + 2 * VALUE_BYTES,
+            Message::Propose | Message::Append | Message::Event => 1 + VALUE_BYTES,
         }
     }
 }

@@ -3,7 +3,7 @@ use std::collections::HashMap;
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
-use benchmark::kubernetes::{Objects, Observer, Operation, Schedule, Workload};
+use benchmark::kubernetes::{Objects, Observer, Operation, Release, Schedule, Workload};
 use benchmark::load::{Failures, histogram, own_cpu};
 use benchmark::nodes::{Model, Nodes};
 use benchmark::report::Figure;
@@ -27,7 +27,7 @@ pub fn at_rate(env: &mut Env<'_>, writes_per_second: u64) -> Result<Vec<Figure>>
     let targets: Vec<Target> = env.members().map(|member| member.port.into()).collect();
     let (mut warm_up, mut latencies) = (Latencies::new()?, Latencies::new()?);
     let objects = Objects::new("/registry/", KEYS, VALUE_BYTES);
-    let mut workload = Workload::start(&targets, objects, &warm_up)?;
+    let mut workload = Workload::start(&targets, objects, Release::Current, &warm_up)?;
     workload.run(Schedule { duration: duration / 10, ..schedule }, &mut warm_up)?;
     std::thread::sleep(DEFERRED_WORK_TIME);
 
@@ -51,7 +51,7 @@ pub fn at_rate(env: &mut Env<'_>, writes_per_second: u64) -> Result<Vec<Figure>>
         Figure::less("write, p99, ms", quantile_ms(&latencies.writes, 0.99)),
         Figure::less("until the event, p50, ms", quantile_ms(&latencies.events, 0.5)),
         Figure::less("until the event, p99, ms", quantile_ms(&latencies.events, 0.99)),
-        Figure::less("list page, p50, ms", quantile_ms(&latencies.lists, 0.5)),
+        Figure::less("list, p50, ms", quantile_ms(&latencies.lists, 0.5)),
         Figure::less("context switches per write", switches as f64 / writes),
         Figure::less("resident after, largest member, MiB", largest_mib(env, Member::resident_bytes)?),
         Figure::less("anonymous after, largest member, MiB", largest_mib(env, Member::anonymous_bytes)?),
@@ -70,7 +70,7 @@ pub fn nodes(env: &mut Env<'_>, count: usize, size_percent: usize) -> Result<Vec
         size_percent,
         stock_percent: 5,
         event_ttl,
-        watches_prev_kv: true,
+        release: Release::Current,
     };
     let (mut nodes, mut latencies) = (Nodes::new(model), Latencies::new()?);
     nodes.fill(&targets[0], &latencies)?;
@@ -83,6 +83,7 @@ pub fn nodes(env: &mut Env<'_>, count: usize, size_percent: usize) -> Result<Vec
         Figure::less(CPU_MICROS, micros((env.cost()? - cost_before).cpu) / writes),
         Figure::neither("failed requests", latencies.failures.count as f64),
         Figure::less("renewal, p99, ms", quantile_ms(&latencies.renewals, 0.99)),
+        Figure::less("get, p99, ms", quantile_ms(&latencies.lists, 0.99)),
         Figure::less("until the event, p99, ms", quantile_ms(&latencies.events, 0.99)),
         Figure::less("anonymous after, largest member, MiB", largest_mib(env, Member::anonymous_bytes)?),
     ])
@@ -94,7 +95,7 @@ fn context_switches(env: &Env<'_>) -> Result<HashMap<u32, u64>> {
     Ok(members.into_iter().flatten().collect())
 }
 
-fn largest_mib(env: &Env<'_>, bytes: fn(&Member) -> Result<u64>) -> Result<f64> {
+pub fn largest_mib(env: &Env<'_>, bytes: fn(&Member) -> Result<u64>) -> Result<f64> {
     env.members().try_fold(0.0, |largest, member| Ok(mebibytes(bytes(member)?).max(largest)))
 }
 
