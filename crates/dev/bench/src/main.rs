@@ -33,7 +33,11 @@
 //!   begins when a write is sent, not when it is due. For `quiet`, a put is one synced block.
 //!   For `large-values`, three threads replicate the values, and each writes them twice: to a log that is synced after
 //!   every four, and to a file that is synced at the end. For adding a member, as many bytes as Balsa's file has are
-//!   sent from memory, written once and synced at the end, without puts.
+//!   sent from memory, written once and synced at the end, without puts. The floor of `kube138-pods-*` is that of
+//!   `large-values` with a thread for each member and a sync after every 32 pods. It sends no events.
+//! - **`kube138-*`** need Go, with which they build their client in `kubeclient/`. Its first build takes minutes. A
+//!   conflict is timed from the transaction that fails until the retry has succeeded. Rows for threads exist only for
+//!   Balsa, because goroutines move between threads. Of threads such as `client-0` and `client-1`, the busiest counts.
 //! - **`quiet`** reads the counters of the block device, so nothing else may write to that disk. Without counters, as
 //!   on tmpfs, overlayfs or Btrfs, it says so and has no rows.
 //! - **`apiserver-1` and `apiserver-3`** need `kube-apiserver` on the `PATH`.
@@ -52,6 +56,7 @@ mod device;
 mod files;
 mod floor;
 mod instructions;
+mod kubeclient;
 mod member;
 mod options;
 mod plot;

@@ -51,6 +51,12 @@ pub struct Cost {
     pub written_bytes: u64,
 }
 
+pub struct Thread {
+    pub id: u32,
+    pub name: String,
+    pub cpu: Duration,
+}
+
 impl std::ops::Sub for Cost {
     type Output = Cost;
     fn sub(self, before: Cost) -> Cost {
@@ -290,6 +296,24 @@ impl Member {
             if let [Ok(voluntary), Ok(involuntary)] = counts {
                 threads.push((thread, voluntary + involuntary));
             }
+        }
+        Ok(threads)
+    }
+
+    /// Returns the CPU time of each thread.
+    pub fn threads(&self) -> Result<Vec<Thread>> {
+        let mut threads = Vec::new();
+        for entry in std::fs::read_dir(format!("/proc/{}/task", self.pid()))? {
+            let entry = entry?;
+            let files = ["comm", "schedstat"].map(|file| std::fs::read_to_string(entry.path().join(file)));
+            // The thread may have ended meanwhile.
+            let [Ok(name), Ok(schedstat)] = files else { continue };
+            let nanoseconds = schedstat.split(' ').next().unwrap_or_default().parse()?;
+            threads.push(Thread {
+                id: entry.file_name().to_string_lossy().parse()?,
+                name: name.trim_end().to_owned(),
+                cpu: Duration::from_nanos(nanoseconds),
+            });
         }
         Ok(threads)
     }

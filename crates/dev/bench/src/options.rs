@@ -7,7 +7,8 @@ use crate::{Result, results};
 pub const USAGE: &str = "\
 cargo xtask bench [options] [scenario …]     all scenarios except join-2g and pods-*, unless some are named
 
-  `kubernetes`, `apiserver`,  `failover` and `flood` stand for all scenarios whose names start with them.
+  `kubernetes`, `kube138`, `apiserver`, `failover` and `flood` stand for all scenarios whose names start with them.
+  The servers inherit GOMAXPROCS, and the Go client of kube138-* does not.
 
   --list           list the scenarios
   --results        the table of docs/performance.md, in Markdown: one round of its scenarios, some shortened

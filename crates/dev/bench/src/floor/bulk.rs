@@ -5,22 +5,32 @@ use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use nix::time::{ClockId, clock_gettime};
+
 use super::log::{BLOCK_BYTES, bypass_page_cache};
 
 /// A snapshot is sent in parts side by side, so that the disk never waits for a socket.
 const SNAPSHOT_PARTS: usize = 4;
 const SNAPSHOT_BATCH_BYTES: usize = 2 << 20;
 
-/// Returns the time to send batches to a leader, which passes them on to two followers. Each member syncs its log
-/// after each batch, and its database at the end.
-pub fn replicate(dir: &Path, batches: u64, batch_bytes: usize) -> Result<Duration> {
+/// What a transfer has taken.
+pub struct Took {
+    pub time: Duration,
+    /// The CPU time of all receivers.
+    pub cpu: Duration,
+}
+
+/// Sends batches to a leader, which passes them on to the other members. Each member syncs its log after each batch,
+/// and its database at the end.
+pub fn replicate(dir: &Path, members: usize, batches: u64, batch_bytes: usize) -> Result<Took> {
     let transfer = Transfer { batches, batch_bytes: batch_bytes.next_multiple_of(BLOCK_BYTES) };
     let (client, leader) = socket_pair()?;
-    let (to_first, first) = socket_pair()?;
-    let (to_second, second) = socket_pair()?;
+    let (to_followers, followers): (Vec<_>, Vec<_>) =
+        (1..members).map(|_| socket_pair()).collect::<Result<_>>()?;
+    let followers = followers.into_iter().map(|socket| (socket, Vec::new()));
 
     let mut receivers = Vec::new();
-    for (socket, followers) in [(leader, vec![to_first, to_second]), (first, vec![]), (second, vec![])] {
+    for (socket, followers) in [(leader, to_followers)].into_iter().chain(followers) {
         let log = Some(transfer.create_file(dir)?);
         receivers.push(Receiver { socket, followers, log, database: transfer.create_file(dir)? });
     }
@@ -44,7 +54,7 @@ pub fn send_snapshot(dir: &Path, bytes: u64) -> Result<Duration> {
             database: transfer.create_file(dir)?,
         });
     }
-    transfer.run(senders, receivers)
+    Ok(transfer.run(senders, receivers)?.time)
 }
 
 fn socket_pair() -> Result<(TcpStream, TcpStream)> {
@@ -79,7 +89,7 @@ impl Transfer {
     }
 
     /// Gives each sender and receiver a thread. One that fails closes its sockets, which ends its peers.
-    fn run(self, senders: Vec<TcpStream>, receivers: Vec<Receiver>) -> Result<Duration> {
+    fn run(self, senders: Vec<TcpStream>, receivers: Vec<Receiver>) -> Result<Took> {
         let mut batch = vec![0; self.batch_bytes];
         fastrand::Rng::with_seed(1).fill(&mut batch);
         let batch = batch.as_slice();
@@ -93,17 +103,18 @@ impl Transfer {
             let threads: Vec<_> =
                 receivers.into_iter().map(|receiver| scope.spawn(move || self.receive(receiver))).collect();
             let results: Vec<_> = threads.into_iter().map(|thread| thread.join()).collect();
-            let took = start.elapsed();
+            let mut took = Took { time: start.elapsed(), cpu: Duration::ZERO };
 
             for result in results {
-                result.map_err(|_| Error::other("the thread of a receiver failed"))??;
+                let (_, cpu) = result.map_err(|_| Error::other("the thread of a receiver failed"))??;
+                took.cpu += cpu;
             }
             Ok(took)
         })
     }
 
-    /// Returns the receiver, so that its files are deleted after the measurement.
-    fn receive(self, mut receiver: Receiver) -> Result<Receiver> {
+    /// Returns the receiver, so that its files are deleted after the measurement, and the CPU time of its thread.
+    fn receive(self, mut receiver: Receiver) -> Result<(Receiver, Duration)> {
         let mut buffer = vec![0u8; self.batch_bytes + BLOCK_BYTES];
         let aligned = buffer.as_ptr().align_offset(BLOCK_BYTES);
         let batch = &mut buffer[aligned..][..self.batch_bytes];
@@ -120,6 +131,6 @@ impl Transfer {
             receiver.database.write_all(batch)?;
         }
         receiver.database.sync_data()?;
-        Ok(receiver)
+        Ok((receiver, clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID)?.into()))
     }
 }

@@ -12,7 +12,8 @@ use log::Log;
 use replica::{Link, Message, Replica};
 
 use crate::options::Options;
-use crate::scenario::cluster::{LARGE_CLIENTS, LARGE_PUTS, LARGE_VALUE_BYTES};
+use crate::scenario::cluster::{LARGE_CLIENTS, LARGE_PUTS, LARGE_VALUE_BYTES, MEMBERS};
+use crate::scenario::kube138::{POD_BYTES, POD_WRITERS, WRITE_RATE};
 use crate::scenario::pods::{JOIN_GIGABYTES, JOIN_SECONDS};
 use crate::scenario::{CPU_MICROS, micros, quantile_ms, settle};
 use crate::{Result, device};
@@ -24,6 +25,8 @@ pub fn measure(scenario: &str, options: &Options, of_balsa: &[Figure]) -> Option
         "kubernetes-200" => Some(replicated_writes(options)),
         "quiet" => Some(quiet_puts(options)),
         "large-values" => Some(large_values(options)),
+        "kube138-pods-3" => Some(large_pods(options, 3)),
+        "kube138-pods-5" => Some(large_pods(options, 5)),
         "join-2g" | "pods-2g" | "pods-30g" => {
             let file = of_balsa.iter().find(|figure| figure.name == JOIN_GIGABYTES)?;
             Some(add_member(options, file.value))
@@ -36,8 +39,21 @@ pub fn measure(scenario: &str, options: &Options, of_balsa: &[Figure]) -> Option
 fn large_values(options: &Options) -> Result<Vec<Figure>> {
     let batches = options.scaled(LARGE_PUTS).div_ceil(LARGE_CLIENTS as u64);
     settle(&options.dir, Duration::from_millis(500))?;
-    let took = bulk::replicate(&options.dir, batches, LARGE_CLIENTS * LARGE_VALUE_BYTES)?;
-    Ok(vec![Figure::less("duration, s", took.as_secs_f64())])
+    let took = bulk::replicate(&options.dir, MEMBERS, batches, LARGE_CLIENTS * LARGE_VALUE_BYTES)?;
+    Ok(vec![Figure::less("duration, s", took.time.as_secs_f64())])
+}
+
+/// At best, one sync of the log covers a pod of each writer.
+fn large_pods(options: &Options, members: usize) -> Result<Vec<Figure>> {
+    let batches = options.scaled(100);
+    settle(&options.dir, Duration::from_millis(500))?;
+    let took = bulk::replicate(&options.dir, members, batches, POD_WRITERS * POD_BYTES)?;
+
+    let writes = batches as f64 * POD_WRITERS as f64;
+    Ok(vec![
+        Figure::less(CPU_MICROS, micros(took.cpu) / writes),
+        Figure::more(WRITE_RATE, writes / took.time.as_secs_f64()),
+    ])
 }
 
 fn add_member(options: &Options, gigabytes: f64) -> Result<Vec<Figure>> {

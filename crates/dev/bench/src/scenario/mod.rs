@@ -7,6 +7,7 @@ mod failover;
 mod flood;
 mod idle;
 mod json;
+pub mod kube138;
 mod kubernetes;
 pub mod kv;
 mod large;
@@ -38,6 +39,8 @@ use crate::{Result, certificates};
 pub enum Stage {
     /// A new cluster of three members with TLS.
     Kubernetes,
+    /// The same with five members.
+    KubernetesFive,
     /// A new cluster with this number of members, for a real API server.
     ApiServer(usize),
     /// A new cluster of three members at a distance.
@@ -66,6 +69,7 @@ pub enum Stage {
 
 pub const STAGES: &[Stage] = &[
     Stage::Kubernetes,
+    Stage::KubernetesFive,
     Stage::ApiServer(1),
     Stage::ApiServer(3),
     Stage::Distant,
@@ -84,12 +88,20 @@ pub const STAGES: &[Stage] = &[
 impl Stage {
     /// Whether the scenarios of the stage run in order on the same servers.
     pub fn is_shared(self) -> bool {
-        !matches!(self, Stage::Kubernetes | Stage::Waits | Stage::Flood | Stage::Size)
+        !matches!(self, Stage::Kubernetes | Stage::KubernetesFive | Stage::Waits | Stage::Flood | Stage::Size)
     }
 
     /// Returns the number of rounds. Slow stages have half as many.
     pub fn rounds(self, requested: usize) -> usize {
-        if matches!(self, Stage::Kubernetes | Stage::Tools | Stage::Waits | Stage::Fresh | Stage::Cluster) {
+        if matches!(
+            self,
+            Stage::Kubernetes
+                | Stage::KubernetesFive
+                | Stage::Tools
+                | Stage::Waits
+                | Stage::Fresh
+                | Stage::Cluster
+        ) {
             requested
         } else {
             requested.div_ceil(2)
@@ -105,7 +117,7 @@ pub struct Scenario {
 }
 
 /// Names that select all scenarios that start with them.
-pub const GROUPS: &[&str] = &["kubernetes", "apiserver", "failover", "flood", "commands"];
+pub const GROUPS: &[&str] = &["kubernetes", "kube138", "apiserver", "failover", "flood", "commands"];
 
 #[rustfmt::skip]
 pub const SCENARIOS: &[Scenario] = &[
@@ -117,6 +129,16 @@ pub const SCENARIOS: &[Scenario] = &[
         description: "kubernetes-200 at the highest rate at which the watchers keep up" },
     Scenario { name: "large-values", stage: Stage::Kubernetes, run: cluster::large_values,
         description: "three members with TLS; 300 puts of 1 MB from four clients" },
+    Scenario { name: "kube138-reads", stage: Stage::Kubernetes, run: kube138::reads,
+        description: "the storage code of Kubernetes 1.38 on three members with TLS: reads of quiet kinds, beside 200 Leases per second" },
+    Scenario { name: "kube138-conflicts", stage: Stage::Kubernetes, run: kube138::conflicts,
+        description: "the same with updates and deletes that lose a race against another API server" },
+    Scenario { name: "kube138-kinds", stage: Stage::Kubernetes, run: kube138::kinds,
+        description: "the same with 50 kinds, each read 20 times per second by each of three API servers" },
+    Scenario { name: "kube138-pods-3", stage: Stage::Kubernetes, run: kube138::pods,
+        description: "the same code and members: 32 writers update pods of 30 kB, with compactions" },
+    Scenario { name: "kube138-pods-5", stage: Stage::KubernetesFive, run: kube138::pods,
+        description: "the same with five members" },
     Scenario { name: "apiserver-1", stage: Stage::ApiServer(1), run: api_server::latencies,
         description: "create, get and list through the kube-apiserver on the PATH: one member" },
     Scenario { name: "apiserver-3", stage: Stage::ApiServer(3), run: api_server::latencies,
@@ -224,12 +246,13 @@ impl<'a> Env<'a> {
     pub fn start(options: &'a Options, program: Program, dir: &Path, stage: Stage) -> Result<Env<'a>> {
         certificates::set_enabled(
             options.tls && !matches!(stage, Stage::ApiServer(_))
-                || matches!(stage, Stage::Kubernetes | Stage::Tools),
+                || matches!(stage, Stage::Kubernetes | Stage::KubernetesFive | Stage::Tools),
         );
         let mut members = match stage {
             Stage::Kubernetes | Stage::Cluster | Stage::Flood => {
                 Member::start_cluster(&program, dir, cluster::MEMBERS, None)?
             }
+            Stage::KubernetesFive => Member::start_cluster(&program, dir, 5, None)?,
             Stage::Distant => {
                 Member::start_cluster(&program, dir, cluster::MEMBERS, Some(cluster::ROUND_TRIP))?
             }
