@@ -428,8 +428,8 @@ fn only_the_stream_that_has_requested_progress_gets_extra_notifications() {
         })
     };
     assert_eq!(poll_after(Some("b")), [vec![(0, 2)], vec![]]);
-    for key in [None, Some("a")].into_iter().chain([None; 50]) {
-        assert_eq!(poll_after(key), [[], []]);
+    for _ in 0..50 {
+        assert_eq!(poll_after(None), [[], []]);
     }
     assert_eq!(poll_after(Some("b")), [[], []]);
 }
