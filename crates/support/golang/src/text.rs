@@ -5,59 +5,9 @@ use std::io;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use chrono::{DateTime, SecondsFormat};
-use unicode_properties::{GeneralCategoryGroup, UnicodeGeneralCategory as _};
 
 /// Unix time of the last second of the year 9999.
 const SECONDS_MAX: u64 = 253_402_300_799;
-
-/// Quotes a string like Go's `%q`: escapes invalid UTF-8 and unprintable characters.
-pub fn quote(text: impl AsRef<[u8]>) -> String {
-    let bytes = text.as_ref();
-    let mut text = String::with_capacity(bytes.len() + 2);
-    text.push('"');
-    for chunk in bytes.utf8_chunks() {
-        let mut rest = chunk.valid();
-        while let Some(at) =
-            rest.bytes().position(|byte| !matches!(byte, b' '..=b'~') || matches!(byte, b'"' | b'\\'))
-        {
-            let (plain, special) = rest.split_at(at);
-            let mut special = special.chars();
-            text.push_str(plain);
-            special.next().into_iter().for_each(|c| push_quoted(&mut text, c));
-            rest = special.as_str();
-        }
-        text.push_str(rest);
-        for byte in chunk.invalid() {
-            let _ = write!(text, "\\x{byte:02x}");
-        }
-    }
-    text.push('"');
-    text
-}
-
-/// Returns whether a character is printable, like Go's `strconv.IsPrint`.
-pub fn is_print(c: char) -> bool {
-    use GeneralCategoryGroup::{Other, Separator};
-    matches!(c, ' '..='~') || !matches!(c.general_category_group(), Separator | Other)
-}
-
-fn push_quoted(text: &mut String, c: char) {
-    let code = u32::from(c);
-    let _ = match c {
-        '"' | '\\' => write!(text, "\\{c}"),
-        '\u{7}' => write!(text, "\\a"),
-        '\u{8}' => write!(text, "\\b"),
-        '\u{b}' => write!(text, "\\v"),
-        '\u{c}' => write!(text, "\\f"),
-        '\n' => write!(text, "\\n"),
-        '\r' => write!(text, "\\r"),
-        '\t' => write!(text, "\\t"),
-        '\0'..='\u{7f}' => write!(text, "\\x{code:02x}"),
-        _ if is_print(c) => write!(text, "{c}"),
-        '\0'..='\u{ffff}' => write!(text, "\\u{code:04x}"),
-        _ => write!(text, "\\U{code:08x}"),
-    };
-}
 
 /// Returns the length of the quoted string at the start of `text`, with both quotes. The first byte is the quote. A
 /// double quote after a backslash does not end the string.
@@ -75,7 +25,7 @@ pub fn quoted_len(text: &[u8]) -> Option<usize> {
     None
 }
 
-/// Parses a double-quoted Go string, for example one created by [`quote`]. Returns `None` if it is malformed.
+/// Parses a double-quoted Go string, for example one created by [`crate::quote()`]. Returns `None` if it is malformed.
 pub fn unquote(text: &str) -> Option<Vec<u8>> {
     let inner = text.strip_prefix('"')?.strip_suffix('"')?;
     let mut bytes = Vec::with_capacity(inner.len());
@@ -238,11 +188,7 @@ pub fn escape_json(json: String) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn combining_marks_are_not_escaped() {
-        assert_eq!(quote("नमस्ते e\u{301}\u{a0}\u{202e}"), "\"नमस्ते e\u{301}\\u00a0\\u202e\"");
-    }
+    use crate::quote;
 
     #[test]
     fn numbers_are_formatted_as_in_go() {
@@ -264,12 +210,6 @@ mod tests {
         for (value, text) in rows {
             assert_eq!(float(value), text);
         }
-    }
-
-    #[test]
-    fn quoting_escapes_what_go_escapes() {
-        assert_eq!(quote(b"tab\t\xc3\xa9\xff\x01\"q\\"), "\"tab\\t\u{e9}\\xff\\x01\\\"q\\\\\"");
-        assert_eq!(quote("v\n\u{7f}\u{20ac}\u{2028}".as_bytes()), "\"v\\n\\x7f\u{20ac}\\u2028\"");
     }
 
     #[test]
