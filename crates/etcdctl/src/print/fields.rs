@@ -1,7 +1,8 @@
 //! The format `fields`: one `"Name" : value` per line.
+use core::fmt::NumBuffer;
 use std::io::Write;
 
-use golang::quote;
+use golang::{push_quoted, quote};
 use proto::etcdserverpb::response_op::Response;
 use proto::etcdserverpb::*;
 use proto::mvccpb::KeyValue;
@@ -13,10 +14,12 @@ use super::{EndpointResponse, Output, PrintError, PrintResult, Style, alarm_name
 struct FieldWriter<'a> {
     out: &'a mut dyn Write,
     hex: bool,
+    /// The lines of one key, which are written together.
+    lines: Vec<u8>,
 }
 
 pub fn write(output: &Output<'_>, style: Style, out: &mut dyn Write) -> PrintResult {
-    let mut writer = FieldWriter { out, hex: style.hex };
+    let mut writer = FieldWriter { out, hex: style.hex, lines: Vec::new() };
     match output {
         Output::Get(response) => writer.range(response),
         Output::Put(response) => writer.put(response),
@@ -95,16 +98,19 @@ impl FieldWriter<'_> {
     }
 
     fn key_value(&mut self, prefix: &str, kv: &KeyValue) -> PrintResult {
-        writeln!(self.out, "\"{prefix}Key\" : {}", quote(&kv.key))?;
-        writeln!(self.out, "\"{prefix}CreateRevision\" : {}", kv.create_revision)?;
-        writeln!(self.out, "\"{prefix}ModRevision\" : {}", kv.mod_revision)?;
-        writeln!(self.out, "\"{prefix}Version\" : {}", kv.version)?;
-        writeln!(self.out, "\"{prefix}Value\" : {}", quote(&kv.value))?;
+        let lines = &mut self.lines;
+        lines.clear();
+        push_quoted_line(lines, prefix, "Key", &kv.key);
+        push_number_line(lines, prefix, "CreateRevision", kv.create_revision);
+        push_number_line(lines, prefix, "ModRevision", kv.mod_revision);
+        push_number_line(lines, prefix, "Version", kv.version);
+        push_quoted_line(lines, prefix, "Value", &kv.value);
         if self.hex {
-            Ok(writeln!(self.out, "\"{prefix}Lease\" : {:016x}", kv.lease)?)
+            writeln!(lines, "\"{prefix}Lease\" : {:016x}", kv.lease)?;
         } else {
-            Ok(writeln!(self.out, "\"{prefix}Lease\" : {}", kv.lease)?)
+            push_number_line(lines, prefix, "Lease", kv.lease);
         }
+        Ok(self.out.write_all(lines)?)
     }
 
     fn range(&mut self, response: &RangeResponse) -> PrintResult {
@@ -216,4 +222,22 @@ impl FieldWriter<'_> {
             _ => Err(PrintError::Unsupported),
         }
     }
+}
+
+fn push_name(lines: &mut Vec<u8>, prefix: &str, name: &str) {
+    for part in ["\"", prefix, name, "\" : "] {
+        lines.extend_from_slice(part.as_bytes());
+    }
+}
+
+fn push_quoted_line(lines: &mut Vec<u8>, prefix: &str, name: &str, value: &[u8]) {
+    push_name(lines, prefix, name);
+    push_quoted(lines, value);
+    lines.push(b'\n');
+}
+
+fn push_number_line(lines: &mut Vec<u8>, prefix: &str, name: &str, value: i64) {
+    push_name(lines, prefix, name);
+    lines.extend_from_slice(value.format_into(&mut NumBuffer::new()).as_bytes());
+    lines.push(b'\n');
 }

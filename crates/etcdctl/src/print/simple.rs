@@ -95,7 +95,10 @@ fn key_value(kv: &KeyValue, style: Style, out: &mut dyn Write) -> io::Result<()>
 
 fn bytes(bytes: &[u8], hex: bool, out: &mut dyn Write) -> io::Result<()> {
     if hex {
-        bytes.iter().try_for_each(|byte| write!(out, "\\x{byte:02x}"))?;
+        let digit = |value: u8| b"0123456789abcdef"[usize::from(value)];
+        let escapes =
+            Vec::from_iter(bytes.iter().map(|byte| [b'\\', b'x', digit(byte / 16), digit(byte % 16)]));
+        out.write_all(escapes.as_flattened())?;
     } else {
         out.write_all(bytes)?;
     }
