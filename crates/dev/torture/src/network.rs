@@ -22,13 +22,14 @@ pub fn create(members: usize) -> Result<Vec<Host>> {
 
 fn create_host(member: usize) -> Result<Host> {
     let (name, address) = (format!("m{}", member + 1), address(member));
+    // Without `gso_max_segs`, many TCP segments would pass the filters as one large packet, which no wire does.
     let script = format!(
         "ip netns add {name}
          ip link add {name} up type veth peer name eth0 netns {name}
          ip address add {ROUTER} peer {address} dev {name}
          ip -n {name} address add {address} peer {ROUTER} dev eth0
          ip -n {name} link set lo up
-         ip -n {name} link set eth0 up
+         ip -n {name} link set eth0 up gso_max_segs 1
          ip -n {name} route add {NETWORK} via {ROUTER}"
     );
     script.lines().map(str::trim).try_for_each(sandbox::run)?;
