@@ -8,7 +8,8 @@
 //!
 //! The two servers run alternately, each time with a new data directory and the same flags. `--results` runs one round.
 //! Otherwise figures are medians of two rounds, and slow scenarios (a million keys, 2 GB of data) run half as many.
-//! `--json FILE` saves all results, and `--from FILE --markdown` prints them.
+//! `--json FILE` saves all results, and `--from FILE --markdown` prints them. Except with `--short`, a server starts
+//! only when the disk has stopped stalling from the writes and the deletion of the previous data.
 //!
 //! - **Throughput** is measured in a closed loop: each client sends its next request after a response.
 //! - **Server CPU** is that of all members until 300 ms after the last response, which includes deferred work.
@@ -51,6 +52,7 @@ extern crate cli;
 
 mod baseline;
 mod calls;
+mod calm;
 mod certificates;
 mod device;
 mod files;

@@ -7,6 +7,7 @@ use benchmark::paired;
 use benchmark::report::{FLOOR, Figure, Report, Sample, format_number};
 use benchmark::run_info::RunInfo;
 
+use crate::calm::await_calm_disk;
 use crate::member::Program;
 use crate::options::{Options, USAGE};
 use crate::scenario::{Env, SCENARIOS, STAGES, Scenario};
@@ -169,6 +170,7 @@ impl Run<'_> {
     /// Runs scenarios of one stage on a new server or cluster, and on another new one after a scenario has failed.
     fn measure_server(&mut self, batch: &[(&Scenario, Options)], server: usize, round: usize) -> Result<()> {
         let Some((first, options)) = batch.first() else { return Ok(()) };
+        await_calm_disk(options)?;
         let dir = tempfile::Builder::new().prefix("balsa-bench-").tempdir_in(&options.dir)?;
         let flags = if server == 0 { &options.flags[..] } else { &[] };
         let program = program(&self.binaries[server], flags, dir.path());

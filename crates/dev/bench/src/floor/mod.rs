@@ -11,6 +11,7 @@ use benchmark::report::Figure;
 use log::Log;
 use replica::{Link, Message, Replica};
 
+use crate::calm::await_calm_disk;
 use crate::options::Options;
 use crate::scenario::cluster::{LARGE_CLIENTS, LARGE_PUTS, LARGE_VALUE_BYTES, MEMBERS};
 use crate::scenario::kube138::{POD_BYTES, POD_WRITERS, WRITE_RATE};
@@ -38,7 +39,7 @@ pub fn measure(scenario: &str, options: &Options, of_balsa: &[Figure]) -> Option
 /// At best, one sync of the log covers a put of each client.
 fn large_values(options: &Options) -> Result<Vec<Figure>> {
     let batches = options.scaled(LARGE_PUTS).div_ceil(LARGE_CLIENTS as u64);
-    settle(&options.dir, Duration::from_millis(500))?;
+    await_calm_disk(options)?;
     let took = bulk::replicate(&options.dir, MEMBERS, batches, LARGE_CLIENTS * LARGE_VALUE_BYTES)?;
     Ok(vec![Figure::less("duration, s", took.time.as_secs_f64())])
 }
@@ -46,7 +47,7 @@ fn large_values(options: &Options) -> Result<Vec<Figure>> {
 /// At best, one sync of the log covers a pod of each writer.
 fn large_pods(options: &Options, members: usize) -> Result<Vec<Figure>> {
     let batches = options.scaled(100);
-    settle(&options.dir, Duration::from_millis(500))?;
+    await_calm_disk(options)?;
     let took = bulk::replicate(&options.dir, members, batches, POD_WRITERS * POD_BYTES)?;
 
     let writes = batches as f64 * POD_WRITERS as f64;
@@ -57,7 +58,7 @@ fn large_pods(options: &Options, members: usize) -> Result<Vec<Figure>> {
 }
 
 fn add_member(options: &Options, gigabytes: f64) -> Result<Vec<Figure>> {
-    settle(&options.dir, Duration::from_millis(500))?;
+    await_calm_disk(options)?;
     let took = bulk::send_snapshot(&options.dir, (gigabytes * 1e9) as u64)?;
     Ok(vec![Figure::less(JOIN_SECONDS, took.as_secs_f64())])
 }
