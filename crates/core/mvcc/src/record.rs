@@ -134,7 +134,15 @@ pub fn summarize(record: &[u8], out: &mut Vec<u8>) -> bool {
 
 /// Also returns the modification revision.
 fn read_fields(mut rest: &[u8]) -> Option<(Fields<'_>, i64)> {
-    let (mut fields, mut modified) = (Fields::default(), 0);
+    // Members write the fields in this order. Expecting it is much faster than the loop, which reads whatever is left.
+    let key = take_bytes_field(&mut rest, 1)?;
+    let create_revision = take_number_field(&mut rest, 2)?;
+    let mut modified = take_number_field(&mut rest, 3)?;
+    let version = take_number_field(&mut rest, 4)?;
+    let value = take_bytes_field(&mut rest, 5)?;
+    let lease = take_number_field(&mut rest, 6)?;
+
+    let mut fields = Fields { key, create_revision, version, lease, value };
     while !rest.is_empty() {
         let (tag, wire_type) = decode_key_of_field(&mut rest).ok()?;
         match (tag, wire_type) {
@@ -162,6 +170,26 @@ fn read_fields(mut rest: &[u8]) -> Option<(Fields<'_>, i64)> {
         }
     }
     Some((fields, modified))
+}
+
+/// Splits off the field `tag` if it comes next, and otherwise returns 0. Returns `None` if the field is malformed.
+#[inline(always)]
+fn take_number_field(rest: &mut &[u8], tag: u8) -> Option<i64> {
+    take_varint_after(rest, tag << 3 | WireType::Varint as u8).map(u64::cast_signed)
+}
+
+/// Like [`take_number_field`], for a field of bytes.
+#[inline(always)]
+fn take_bytes_field<'a>(rest: &mut &'a [u8], tag: u8) -> Option<&'a [u8]> {
+    let len = take_varint_after(rest, tag << 3 | WireType::LengthDelimited as u8)?;
+    rest.split_off(..usize::try_from(len).ok()?)
+}
+
+#[inline(always)]
+fn take_varint_after(rest: &mut &[u8], field_key: u8) -> Option<u64> {
+    let Some(after_key) = rest.strip_prefix(&[field_key]) else { return Some(0) };
+    *rest = after_key;
+    decode_varint(rest).ok()
 }
 
 #[cfg(test)]
