@@ -67,7 +67,7 @@ impl Keys {
     pub fn push(&mut self, start: &[u8], suffix: &[u8]) {
         self.bytes.extend_from_slice(start);
         self.bytes.extend_from_slice(suffix);
-        // Cannot overflow: `Run::push` checks the total length. Any other buffer holds at most 64 KiB and one more key,
+        // Cannot overflow: runs and parts check the total length. Any other buffer holds at most 64 KiB and one more key,
         // or the keys of one block, and the length of a key is limited by the 32-bit length of its message.
         self.ends.push(self.bytes.len() as u32);
     }

@@ -39,6 +39,18 @@ impl Error {
         matches!(self, Error::Damaged(_))
     }
 
+    pub(crate) fn greatest_revision() -> Error {
+        Error::Damaged("the newest revision is the greatest possible one".into())
+    }
+
+    pub(crate) fn keys_too_long() -> Error {
+        Error::Damaged("the keys of consecutive records exceed 4 GiB".into())
+    }
+
+    pub(crate) fn repeated_revision(revision: Revision) -> Error {
+        Error::Damaged(format!("a key has two records at revision {revision}"))
+    }
+
     /// The index refers to a record that the backend does not have.
     pub(crate) fn missing(revision: Revision) -> Error {
         Error::Damaged(format!("the index refers to revision {revision}, which has no record"))

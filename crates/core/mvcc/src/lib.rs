@@ -4,8 +4,8 @@
 //! that members compare, and (in [`watch`]) the hub that turns written revisions into watch responses.
 //!
 //! The crate uses the public API of `backend` and no other I/O, clock or randomness. It starts threads only to scan the
-//! records in parallel when a store is opened. It does not check permissions, which is the task of `store`, and does
-//! not depend on raft. Reads hold locks only for short index operations.
+//! records in parallel when a store is opened or checked. It does not check permissions, which is the task of `store`,
+//! and does not depend on raft. Reads hold locks only for short index operations.
 //!
 //! The main types are [`Kv`] (write access), [`KvReader`] (read access) and [`watch::WatchHub`]. With `BALSA_LONG=1`,
 //! the randomized tests run more cases.
@@ -30,6 +30,7 @@ mod pinned;
 pub mod prefix_quota;
 mod query;
 mod read_view;
+mod readable_hash;
 mod record;
 mod restore;
 mod revision;
@@ -54,6 +55,7 @@ pub use lazy_range::{LazyRange, MaybeLazyRange};
 pub use pinned::PinnedKeys;
 pub use query::{RangeQuery, RangeResult, SortOrder, SortTarget};
 pub use read_view::{KvReader, View};
+pub use readable_hash::hash_readable_records;
 pub use record::{key_after, summarize};
 pub use restore::{check_records, outline_matches_records};
 pub use revision::{RecordKey, Revision};

@@ -21,7 +21,7 @@ use crate::sequence::Sequence;
 use crate::{Error, Kv, Revision};
 
 /// Maximum number of parts of a scan, each of which becomes a run.
-const PARTS_MAX: usize = 32;
+pub(crate) const PARTS_MAX: usize = 32;
 /// As in etcd, records outside of these revisions are ignored.
 const FIRST: Revision = Revision::new(1, 0);
 const END: Revision = Revision::new(i64::MAX, i64::MAX);
@@ -36,7 +36,7 @@ pub(crate) fn open(backend: &ReadTx, outline: Option<Outline>, rules: &Rules) ->
     let newest = runs.iter().map(Run::newest).max().unwrap_or(0);
     let current = newest.max(finished).max(scheduled).max(1);
     if current == i64::MAX {
-        return Err(Error::Damaged("the newest revision is the greatest possible one".into()));
+        return Err(Error::greatest_revision());
     }
     let mut sequence = Sequence::after(finished.max(scheduled));
     let gap = runs.iter().flat_map(Run::revisions).find_map(|revision| sequence.add(revision).err());
@@ -153,7 +153,7 @@ pub fn outline_matches_records(outline: &Outline, tx: &ReadTx) -> Result<bool, E
     Ok(outlined.iter().flat_map(Run::contents).eq(scanned.iter().flat_map(Run::contents)))
 }
 
-fn read_compact_revision(backend: &ReadTx, key: &[u8]) -> Result<Option<i64>, Error> {
+pub(crate) fn read_compact_revision(backend: &ReadTx, key: &[u8]) -> Result<Option<i64>, Error> {
     let Some(value) = backend.get(Bucket::Meta, key)? else { return Ok(None) };
     let revision = Revision::from_bytes(&value);
     let malformed =

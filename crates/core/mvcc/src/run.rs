@@ -55,7 +55,7 @@ impl Run {
         let stored = record::decode_key(key)?;
         let fields = record::fields(data, stored.revision)?;
         if self.keys.bytes_len() + fields.key.len() > u32::MAX as usize {
-            return Err(Error::Damaged("the keys of consecutive records exceed 4 GiB".into()));
+            return Err(Error::keys_too_long());
         }
         self.keys.push(&[], fields.key);
         self.records.push(Record {
@@ -214,7 +214,7 @@ impl BlockBuilder {
         match self.histories.last_mut() {
             Some(history) if self.keys.get(self.keys.len() - 1) == key => {
                 if history.newest() >= Some(revision) {
-                    return Err(Error::Damaged(format!("a key has two records at revision {revision}")));
+                    return Err(Error::repeated_revision(revision));
                 }
                 let mut skips_versions = false;
                 // A repeated tombstone changes nothing; etcd ignores it, too.

@@ -102,6 +102,11 @@ impl<'a> Stored<'a> {
         &self.bytes[self.seal.key_len..]
     }
 
+    /// Returns the stored CRC-32C of the key and the value, if the leaf has one. Does not compare it with them.
+    pub fn checksum(&self) -> Option<u32> {
+        self.seal.checksum
+    }
+
     /// Wraps a value of a write buffer.
     pub(crate) fn pending(value: &'a [u8]) -> Stored<'a> {
         Stored { bytes: value, seal: Seal { page: 0, key_len: 0, checksum: None } }

@@ -13,4 +13,5 @@ mod model;
 mod outline;
 mod quotas;
 mod ranges;
+mod readable_hash;
 mod watch;

@@ -15,6 +15,8 @@ fn open_with_records(records: Vec<(Vec<u8>, Vec<u8>)>) -> (Store, Result<(), Err
         store.backend.put(Bucket::Key, key.into(), value.into());
     }
     let result = Kv::open(&mut store.backend).map(|kv| store.kv = kv);
+    let hash = mvcc::hash_readable_records(&store.backend.read());
+    assert_eq!(hash.err().map(|error| error.to_string()), result.as_ref().err().map(ToString::to_string));
     (store, result)
 }
 
