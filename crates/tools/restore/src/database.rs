@@ -14,6 +14,7 @@ use sha2::{Digest, Sha256};
 use store::Member;
 
 use crate::source::{PART_BYTES, Source};
+use crate::syncer::Syncer;
 use crate::{Cancel, Error, Event, Observer, Options, Writer};
 
 /// The end of the key of a NOSPACE alarm. The key is an encoded `AlarmMember`, whose last field is the type.
@@ -37,7 +38,7 @@ pub fn copy(
     db: &Path,
     observer: Observer<'_>,
     cancel: &Cancel,
-) -> Result<(), Error> {
+) -> Result<Syncer, Error> {
     if !source.has_hash && !options.skip_hash_check {
         return Err(Error::MissingHash);
     }
@@ -56,12 +57,20 @@ pub fn copy(
         Ok(())
     })?;
     observer(Event::CopyFinished);
-    writer.finish().map_err(failed)?;
-    if options.skip_hash_check { Ok(()) } else { source.check(hash) }
+    let syncer = writer.finish_writes().map_err(failed)?;
+    if !options.skip_hash_check {
+        source.check(hash)?;
+    }
+    Ok(syncer)
 }
 
 /// Writes a stream to `db`, and then checks and removes its hash. Only the final length shows whether there is one.
-pub fn receive(options: &Options, stream: &mut dyn Read, db: &Path, cancel: &Cancel) -> Result<(), Error> {
+pub fn receive(
+    options: &Options,
+    stream: &mut dyn Read,
+    db: &Path,
+    cancel: &Cancel,
+) -> Result<Syncer, Error> {
     let failed = |error| Error::file("write", db, error);
     let file = cancel.defer(|| OsDisk.open(db, Open::truncate(0o600)).map_err(failed))?;
     let mut writer = Writer::new(file.clone());
@@ -74,7 +83,7 @@ pub fn receive(options: &Options, stream: &mut dyn Read, db: &Path, cancel: &Can
         }
         writer.write(part.into()).map_err(failed)?;
     }
-    writer.finish().map_err(failed)?;
+    let syncer = writer.finish_writes().map_err(failed)?;
 
     let source = Source::open(&OsDisk, db)?;
     let is_accepted =
@@ -82,7 +91,8 @@ pub fn receive(options: &Options, stream: &mut dyn Read, db: &Path, cancel: &Can
     if source.is_empty() || !is_accepted {
         return Err(Error::BrokenStream { bytes: file.len().map_err(failed)? });
     }
-    file.set_len(source.len()).and_then(|()| file.sync()).map_err(failed)
+    file.set_len(source.len()).map_err(failed)?;
+    Ok(syncer)
 }
 
 /// Each member's file lists the cluster as it was when that member joined. Different lists would give different clusters.
@@ -118,7 +128,7 @@ pub struct Edited {
 }
 
 /// Applies `log`, replaces the members of the old cluster and the position in its log, and checks the result as a start
-/// would.
+/// would. Does not sync the file.
 pub fn edit(
     options: &Options,
     members: &[Member],
@@ -131,7 +141,13 @@ pub fn edit(
     // Errors contain the path of the original file, because the copy is discarded.
     let failed = |error| Error::database(&options.snapshot, error);
     let map_min_bytes = options.map_min_bytes;
-    let checked = backend::Options { map_min_bytes, check_order: true, ..backend::Options::default() };
+    // A sync would wait until the whole copy is on the disk. A crash leaves only a temporary file.
+    let checked = backend::Options {
+        map_min_bytes,
+        check_order: true,
+        unsafe_no_sync: true,
+        ..backend::Options::default()
+    };
     observer(Event::CheckStarted { total_bytes: fs::metadata(db).map_or(0, |file| file.len()) });
     cancel.check()?;
     let mut backend = Backend::open(Arc::new(OsDisk), db, checked).map_err(failed)?;
@@ -187,7 +203,8 @@ pub fn edit(
         Some(identity) => identity.cluster_id,
         None if options.has_go_cluster_id => bootstrap::cluster_id(members),
         None => {
-            let keys = hash_keys(&mut backend).map_err(|error| Error::content(&options.snapshot, error))?;
+            let keys = mvcc::hash_readable_records(&backend.read())
+                .map_err(|error| Error::content(&options.snapshot, error))?;
             let contents = [revision.cast_unsigned(), options.revision_bump, keys.into()];
             bootstrap::restored_cluster_id(members, contents.map(u64::to_be_bytes).as_flattened())
         }
@@ -195,12 +212,6 @@ pub fn edit(
     store::Store::inspect(backend).map_err(|error| Error::content(&options.snapshot, error))?;
     members.iter().for_each(|member| observer(Event::MemberAdded { cluster_id, member }));
     Ok(Edited { revision, hash, has_alarm: kind != Kind::Built && !alarms.is_empty(), cluster_id })
-}
-
-/// Returns a hash of the records that a read can return. It does not depend on the progress of a compaction.
-fn hash_keys(backend: &mut Backend) -> Result<u32, mvcc::Error> {
-    let hash = mvcc::Kv::open(backend)?.reader(backend).pin_keys().hash(&|| false)?;
-    Ok(hash.expect("nothing compacts the keys or cancels the hash"))
 }
 
 /// Returns the keys of the alarms of one type.

@@ -15,6 +15,7 @@ mod log;
 mod options;
 mod replay;
 pub mod source;
+mod syncer;
 mod target;
 mod temporary;
 mod writer;
@@ -22,7 +23,7 @@ mod writer;
 use std::io::Read;
 use std::path::Path;
 
-use disk::OsDisk;
+use disk::{Disk, Open, OsDisk};
 use raft::MemberId;
 use store::Member;
 
@@ -36,6 +37,7 @@ pub use temporary::try_lock;
 pub use writer::Writer;
 
 use source::Source;
+use syncer::Syncer;
 use target::Target;
 
 /// Restores a snapshot, and blocks until all files are durable. Calls `observer` on the calling thread.
@@ -104,25 +106,33 @@ fn create_files(
         Input::Stream(_) => database::Kind::Stream,
         Input::Built(_) => database::Kind::Built,
     };
-    let source = match input {
-        Input::Built(build) => build(&db, &mut options.revision_bump).map_err(Error::Build)?,
+    let (syncer, source) = match input {
+        Input::Built(build) => {
+            let source = build(&db, &mut options.revision_bump).map_err(Error::Build)?;
+            let file = OsDisk.open(&db, Open::write()).map_err(|error| Error::file("open", &db, error))?;
+            (Syncer::new(file), source)
+        }
         Input::Stream(mut stream) => {
-            database::receive(&options, &mut stream, &db, cancel)?;
-            "a snapshot".into()
+            (database::receive(&options, &mut stream, &db, cancel)?, "a snapshot".into())
         }
         Input::File => {
             let source = Source::open(&OsDisk, &options.snapshot)?;
-            database::copy(&options, &source, &db, observer, cancel)?;
+            let syncer = database::copy(&options, &source, &db, observer, cancel)?;
             log = replay::log_beside(&options.snapshot).filter(|_| !source.has_hash);
             if let Some(text) = better_source(&OsDisk, &options.snapshot, log.is_some(), 0) {
                 observer(Event::BetterSource { text: &text });
             }
-            "a snapshot".into()
+            (syncer, "a snapshot".into())
         }
     };
+
+    // The disk writes the database while it is checked.
+    syncer.request();
     let options = &options;
     let database::Edited { revision, hash, has_alarm, cluster_id } =
         database::edit(options, members, &db, log.as_deref(), kind, observer, cancel)?;
+    syncer.request();
+
     let alarm = if has_alarm { " with the alarm NOSPACE" } else { "" };
     let description =
         format!("revision {revision} from {source}{alarm} --bump-revision={}", options.revision_bump);
@@ -130,5 +140,6 @@ fn create_files(
     let origin =
         if options.identity.is_some() { Vec::new() } else { wal::origin::encode(hash, &description) };
     let metadata = [wal::codec::encode_metadata(local, cluster_id), origin].concat();
-    cancel.defer(|| log::create(options, members, &metadata, &target.temporary_wal(), &snap))
+    cancel.defer(|| log::create(options, members, &metadata, &target.temporary_wal(), &snap))?;
+    syncer.finish().map_err(|error| Error::file("write", &db, error))
 }

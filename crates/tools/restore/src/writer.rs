@@ -4,16 +4,18 @@ use std::io::{self, IoSlice};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::thread::{JoinHandle, scope, spawn};
+use std::thread::{JoinHandle, spawn};
 
 use bytes::Bytes;
 use disk::{Disk, File, Open, OsDisk};
 
+use crate::syncer::Syncer;
+
 /// Minimum size of the batches that are passed to the writing thread, and how many of them may wait.
 const BATCH_BYTES: usize = 1 << 20;
 const QUEUE_BATCHES_MAX: usize = 8;
-/// The file is synced each time that this much was written.
-const SYNC_BYTES: usize = 32 << 20;
+/// A sync is requested each time that this much was written.
+const SYNC_BYTES: usize = 4 << 20;
 
 /// Writes a file from the beginning to the end on a thread of its own, so that the caller can read and hash the next
 /// part. A third thread syncs the file in the meantime, because the disk would otherwise be idle until the end.
@@ -21,14 +23,14 @@ pub struct Writer {
     batch: Vec<Bytes>,
     batch_bytes: usize,
     batches: Option<SyncSender<Vec<Bytes>>>,
-    thread: Option<JoinHandle<io::Result<()>>>,
+    thread: Option<JoinHandle<io::Result<Syncer>>>,
 }
 
 impl Writer {
     /// Writes to an empty file.
     pub fn new(file: Arc<dyn File>) -> Writer {
         let (batches, queue) = sync_channel(QUEUE_BATCHES_MAX);
-        let thread = spawn(move || write(&*file, &queue));
+        let thread = spawn(move || write(&file, &queue));
         Writer { batch: Vec::new(), batch_bytes: 0, batches: Some(batches), thread: Some(thread) }
     }
 
@@ -56,7 +58,7 @@ impl Writer {
         let batch = std::mem::take(&mut self.batch);
         match self.batches.as_ref().map(|batches| batches.send(batch)) {
             Some(Ok(())) => Ok(()),
-            _ => self.end(),
+            _ => self.end().map(drop),
         }
     }
 
@@ -64,43 +66,40 @@ impl Writer {
     ///
     /// # Errors
     /// The file could not be written or synced.
-    pub fn finish(mut self) -> io::Result<()> {
+    pub fn finish(self) -> io::Result<()> {
+        self.finish_writes()?.finish()
+    }
+
+    /// Waits until everything is written. The syncs go on in the background.
+    pub(crate) fn finish_writes(mut self) -> io::Result<Syncer> {
         self.send()?;
         self.end()
     }
 
-    fn end(&mut self) -> io::Result<()> {
+    fn end(&mut self) -> io::Result<Syncer> {
         self.batches = None;
-        flatten_join_result(self.thread.take().map(JoinHandle::join))
+        let result = self.thread.take().and_then(|thread| thread.join().ok());
+        result.unwrap_or_else(|| Err(io::Error::other("the writing thread has ended")))
     }
 }
 
-fn flatten_join_result(result: Option<std::thread::Result<io::Result<()>>>) -> io::Result<()> {
-    result.and_then(Result::ok).unwrap_or_else(|| Err(io::Error::other("the writing thread has ended")))
-}
+fn write(file: &Arc<dyn File>, batches: &Receiver<Vec<Bytes>>) -> io::Result<Syncer> {
+    let syncer = Syncer::new(file.clone());
+    let mut offset = 0;
+    let mut unsynced = 0;
+    for batch in batches {
+        let slices: Vec<IoSlice<'_>> = batch.iter().map(|part| IoSlice::new(part)).collect();
+        file.write_vectored_at(&slices, offset)?;
 
-fn write(file: &dyn File, batches: &Receiver<Vec<Bytes>>) -> io::Result<()> {
-    scope(|scope| {
-        let (sync, requests) = sync_channel(1);
-        let syncing = scope.spawn(move || {
-            // The kernel reports an fsync error only once, so it must not be ignored here.
-            requests.iter().try_for_each(|()| file.sync())?;
-            file.sync()
-        });
-        let (mut offset, mut unsynced) = (0, 0);
-        for batch in batches {
-            let slices: Vec<IoSlice<'_>> = batch.iter().map(|part| IoSlice::new(part)).collect();
-            file.write_vectored_at(&slices, offset)?;
-            let len: usize = batch.iter().map(Bytes::len).sum();
-            offset += len as u64;
-            unsynced += len;
-            if unsynced >= SYNC_BYTES && sync.try_send(()).is_ok() {
-                unsynced = 0;
-            }
+        let len: usize = batch.iter().map(Bytes::len).sum();
+        offset += len as u64;
+        unsynced += len;
+        if unsynced >= SYNC_BYTES {
+            syncer.request();
+            unsynced = 0;
         }
-        drop(sync);
-        flatten_join_result(Some(syncing.join()))
-    })
+    }
+    Ok(syncer)
 }
 
 #[cfg(test)]
