@@ -1,4 +1,5 @@
 //! Times the commands of the `etcdctl` and `etcdutl` in the directory of the server, in each of their output formats.
+//! All commands run twice, on a new server each: with text values, and with binary ones.
 //!
 //! `check` runs for a fixed time, and `make-mirror` never ends, so neither is timed.
 use std::io::{Read, Write};
@@ -16,6 +17,7 @@ use proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest, TxnResponse};
 
 use super::{Env, size};
 use crate::Result;
+use crate::member::Member;
 
 const PUTS_PER_TXN: usize = 100;
 /// Limit on the keys that are written a second time, and so on the events of a watch of the history.
@@ -34,6 +36,7 @@ const TEXT: &[&str] = &["simple"];
 /// Commands of `etcdctl` that can be repeated, with their formats.
 const READS: &[(&str, &[&str])] = &[
     ("get /r/ --prefix", OF_KEYS),
+    ("get /r/ --prefix --hex", TEXT),
     ("get /r/ --prefix --keys-only", OF_KEYS),
     ("get /r/ --prefix --count-only", &["fields"]),
     ("get /r/ --prefix --limit=500 --sort-by=MODIFY --order=DESCEND", TEXT),
@@ -102,13 +105,34 @@ const OFFLINE: &[(&str, &[&str])] = &[
     ("version", TEXT),
 ];
 
+/// A kind of values. Some formats escape binary ones, such as those of Kubernetes.
+struct Values {
+    name: &'static str,
+    random_byte: fn(&mut Rng) -> u8,
+}
+
+const VALUES: [Values; 2] = [
+    Values { name: "text", random_byte: |random| random.alphanumeric() as u8 },
+    Values { name: "binary", random_byte: |random| random.u8(..) },
+];
+
 pub fn commands(env: &mut Env<'_>, keys: u64) -> Result<Vec<Figure>> {
+    let keys = usize::try_from(env.options.scaled(keys))?;
+    let mut figures = Vec::new();
+    for values in &VALUES {
+        figures.extend(time_commands(env, keys, values)?);
+    }
+    Ok(figures)
+}
+
+fn time_commands(env: &mut Env<'_>, keys: usize, values: &Values) -> Result<Vec<Figure>> {
     let dir = tempfile::tempdir_in(&env.options.dir)?;
-    let [updated, revision] = fill(env, usize::try_from(env.options.scaled(keys))?)?;
-    let member = env.member.status()?.header.unwrap_or_default().member_id;
+    let server = Member::start(env.member.program.clone(), &dir.path().join("server"))?;
+    let [updated, revision] = fill(server.port, keys, values)?;
+    let member = server.status()?.header.unwrap_or_default().member_id;
     let mut shell = Shell {
-        etcd: env.member.program.binary.clone(),
-        port: env.member.port,
+        etcd: server.program.binary.clone(),
+        port: server.port,
         restored: dir.path().join("restored"),
         variables: vec![
             ("{dir}", dir.path().display().to_string()),
@@ -129,7 +153,8 @@ pub fn commands(env: &mut Env<'_>, keys: u64) -> Result<Vec<Figure>> {
     for (tool, line, format, runs) in
         repeated("etcdctl", READS).chain(repeated("etcdutl", OFFLINE)).chain(once)
     {
-        let name: &str = format!("{tool} {line} -w {format}, ms").replace(" -w simple", "").leak();
+        let name: &str =
+            format!("{}: {tool} {line} -w {format}, ms", values.name).replace(" -w simple", "").leak();
         let time = |_: &mut Env<'_>| Ok(vec![Figure::less(name, shell.median(tool, line, format, runs)?)]);
         figures.extend(size::attempt(env, tool, time).into_iter().flatten());
     }
@@ -137,13 +162,13 @@ pub fn commands(env: &mut Env<'_>, keys: u64) -> Result<Vec<Figure>> {
 }
 
 /// Writes keys of uneven sizes, and some of them again. Returns the first revision of those updates, and the last one.
-fn fill(env: &Env<'_>, keys: usize) -> Result<[i64; 2]> {
-    let (mut client, mut random) = (Client::connect(env.member.port, 1, true)?, Rng::with_seed(1));
+fn fill(port: u16, keys: usize, values: &Values) -> Result<[i64; 2]> {
+    let (mut client, mut random) = (Client::connect(port, 1, true)?, Rng::with_seed(1));
     let mut write = |numbers: std::ops::Range<usize>| -> Result<i64> {
         let put = |number: usize| {
             // Most values are short, and a few have kilobytes.
             let len = 10.0 * 30_f64.powf(random.f64()) * if random.u8(..50) == 0 { 30.0 } else { 1.0 };
-            let value = String::from_iter((0..len as usize).map(|_| random.alphanumeric()));
+            let value = Vec::from_iter((0..len as usize).map(|_| (values.random_byte)(&mut random)));
             let key = format!(
                 "/r/{}/{}/{:x}",
                 number % 17,
