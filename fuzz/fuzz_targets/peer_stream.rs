@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
 use raft::{MemberId, Message};
-use supervisor::peer_codec::{ChunkBuffer, Decoder, Encoder, Kind, LastEntries};
+use supervisor::peer_codec::{ChunkBuffer, Decoder, Encoder, Kind};
 
 fn read(kind: Kind, bytes: &[u8], piece: usize) -> Vec<Message> {
     let mut decoder = Decoder::new(kind, MemberId(1), MemberId(2));
@@ -43,7 +43,7 @@ fuzz_target!(|input: &[u8]| {
     // cluster, so it is disabled here.
     let (mut encoder, mut out) = (Encoder::new(kind), ChunkBuffer::default());
     for message in &messages {
-        encoder.put(message, &mut LastEntries::default(), &mut out);
+        encoder.put(message, &mut out);
     }
     let mut written = Vec::new();
     while let Some(piece) = out.next_piece() {
