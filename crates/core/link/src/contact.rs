@@ -98,7 +98,7 @@ impl Contact {
             has_stream: self.streams > 0,
             reads_streams,
             incarnation: self.incarnation.clone(),
-            round_trip_max: self.round_trips.iter().max().copied().unwrap_or_default(),
+            round_trip: self.median_round_trip().unwrap_or_default(),
         }
     }
 
@@ -120,9 +120,13 @@ impl Contact {
 
     /// Returns the median of the last round trips. A single probe may have met a peer that was starting.
     pub fn round_trip(&self) -> Option<Duration> {
+        self.median_round_trip().filter(|_| self.round_trips.len() >= 3)
+    }
+
+    fn median_round_trip(&self) -> Option<Duration> {
         let mut sorted = Vec::from_iter(self.round_trips.iter().copied());
         sorted.sort_unstable();
-        (sorted.len() >= 3).then(|| sorted[(sorted.len() - 1) / 2])
+        sorted.get(sorted.len().checked_sub(1)? / 2).copied()
     }
 
     /// Returns the time within which an idle link answers a small request.

@@ -27,7 +27,7 @@ const SILENCE_PER_TIMEOUT: u32 = 4;
 const SILENT_HEARTBEATS: f64 = 2.5;
 /// A handshake gets this part of the election timeout. A kernel answers in far less, whatever its processes do.
 const HANDSHAKE_PER_TIMEOUT: u32 = 10;
-/// On a long link, it gets this many of the longest recent round trips instead.
+/// On a long link, it gets this many usual round trips instead.
 const HANDSHAKE_ROUND_TRIPS: u32 = 4;
 /// Number of handshakes that must all fail, so that one lost packet proves nothing.
 const HANDSHAKES: u32 = 3;
@@ -64,8 +64,8 @@ pub struct Observation {
     pub reads_streams: bool,
     /// A text that changes at each start of the leader. Empty for Go etcd.
     pub incarnation: String,
-    /// The longest recent round trip.
-    pub round_trip_max: Duration,
+    /// The median of the recent round trips. The longest may have met a blip, and would delay elections for a minute.
+    pub round_trip: Duration,
 }
 
 /// What a follower does about a leader that may be silent.
@@ -168,7 +168,7 @@ impl Detector {
             return Watch::Wait(self.patience - leader.silence);
         }
 
-        let on_long_link = leader.round_trip_max * HANDSHAKE_ROUND_TRIPS;
+        let on_long_link = leader.round_trip * HANDSHAKE_ROUND_TRIPS;
         Watch::Knock(Knock { timeout: (self.election_timeout / HANDSHAKE_PER_TIMEOUT).max(on_long_link) })
     }
 

@@ -280,6 +280,15 @@ mod tests {
     }
 
     #[test]
+    fn probe_that_has_met_a_blip_does_not_make_the_link_long() {
+        let mut link = Link::<()>::default();
+        for round_trip_ms in [1, 600] {
+            link.contact.probed(Duration::from_millis(round_trip_ms));
+        }
+        assert_eq!(link.observe(NOW).round_trip, Duration::from_millis(1));
+    }
+
+    #[test]
     fn proposal_after_a_silence_takes_a_new_connection_or_else_the_stream() {
         for can_connect in [true, false] {
             let mut link = Link::<()>::default();

@@ -39,11 +39,7 @@ fn host_is_dialed_only_for_a_silent_balsa_leader_by_a_member_that_was_awake() {
         (silent_for(200), 0, Watch::Wait(ms(50))),
         (silent_for(250), 0, Watch::Knock(KNOCK)),
         (silent_for(250), 51, Watch::Wait(ms(250))),
-        (
-            Observation { round_trip_max: ms(150), ..silent_for(250) },
-            0,
-            Watch::Knock(Knock { timeout: ms(600) }),
-        ),
+        (Observation { round_trip: ms(150), ..silent_for(250) }, 0, Watch::Knock(Knock { timeout: ms(600) })),
         (Observation { has_stream: false, ..silent_for(900) }, 0, Watch::Wait(ms(250))),
         (go, 0, Watch::Wait(ms(250))),
     ];
