@@ -19,6 +19,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(10);
 /// Each notification earns this pause, which is about ten times its cost.
 const PAUSE_PER_NOTIFICATION: Duration = Duration::from_micros(100);
+/// The same for a look at a watcher that gets none.
+const PAUSE_PER_WATCHER: Duration = Duration::from_micros(1);
 
 #[derive(Debug, Default)]
 pub(super) struct ExtraProgress {
@@ -68,9 +70,10 @@ impl WatchHub {
                 continue;
             }
             let turn = self.notify_of_progress(*id);
-            requester.next_turn = now + PAUSE_PER_NOTIFICATION * turn.watchers;
+            requester.next_turn =
+                now + PAUSE_PER_WATCHER * turn.watchers + PAUSE_PER_NOTIFICATION * turn.notifications;
             is_complete &= turn.is_complete;
-            notified_streams += u32::from(turn.has_notified);
+            notified_streams += u32::from(turn.notifications > 0);
         }
 
         self.extra_progress = ExtraProgress {
@@ -83,7 +86,7 @@ impl WatchHub {
     /// Notifies those watchers of a stream that do not know the hub's revision yet.
     fn notify_of_progress(&mut self, id: StreamId) -> Turn {
         let revision = self.revision;
-        let mut turn = Turn { watchers: 0, has_notified: false, is_complete: true };
+        let mut turn = Turn { watchers: 0, notifications: 0, is_complete: true };
         let Some(stream) = self.streams.get_mut(&id).filter(|stream| stream.answered_revision < revision)
         else {
             return turn;
@@ -103,7 +106,7 @@ impl WatchHub {
             }
 
             watcher.known_revision = revision;
-            turn.has_notified = true;
+            turn.notifications += 1;
             if stream.push(watcher.id, revision, Kind::Progress) {
                 self.ready.push(id);
             }
@@ -116,7 +119,7 @@ impl WatchHub {
 struct Turn {
     /// The number of watchers that it has looked at.
     watchers: u32,
-    has_notified: bool,
+    notifications: u32,
     /// Whether no watcher needs another attempt at this revision.
     is_complete: bool,
 }

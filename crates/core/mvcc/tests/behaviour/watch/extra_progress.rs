@@ -71,3 +71,19 @@ fn watcher_is_told_only_after_its_start_and_its_old_events() {
     w.put("other", "");
     assert_eq!(w.progress_at(30), [(0, 5), (1, 5)]);
 }
+
+#[test]
+fn watchers_without_notifications_do_not_slow_their_stream() {
+    let mut w = WatchedStore::with_outbox(2000);
+    w.add(quiet()).unwrap();
+    for _ in 0..1000 {
+        w.add(WatchSpec { progress_notify: false, ..quiet() }).unwrap();
+    }
+    w.request_at(0);
+    w.progress_at(0);
+
+    for (now_ms, revision) in [(2, 2), (4, 3)] {
+        w.put("other", "");
+        assert_eq!(w.progress_at(now_ms), [(0, revision)]);
+    }
+}
