@@ -180,6 +180,7 @@ impl Hub {
         let watcher = Watcher {
             subject: subject.clone(),
             next,
+            known_revision: 0,
             allows_fragments: create.fragment,
             feed: None,
             _charge,
@@ -442,6 +443,7 @@ impl Hub {
             let fragment_bytes = if watcher.allows_fragments { self.fragment_bytes } else { usize::MAX };
             stream.outbox.push_events(response(header, watch_id), &events, first, fragment_bytes);
             stream.newest_revision = stream.newest_revision.max(events.last_revision());
+            watcher.known_revision = events.last_revision();
             receivers += 1;
         }
         feed.next = feed.next.max(events.last_revision().saturating_add(1));
@@ -499,7 +501,7 @@ impl Hub {
                 self.progress_waiting.insert(id);
             } else if stream.watchers.values().all(|watcher| watcher.next <= revision.saturating_add(1)) {
                 stream.newest_revision = revision;
-                stream.progress_revision = revision;
+                stream.watchers.values_mut().for_each(|watcher| watcher.known_revision = revision);
                 stream.outbox.push(&response(header, NO_WATCH));
             }
         }

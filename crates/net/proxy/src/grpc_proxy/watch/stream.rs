@@ -18,6 +18,8 @@ pub struct Watcher {
     pub subject: Arc<Subject>,
     /// The watcher needs no event below this revision. Its feed may be further.
     pub next: i64,
+    /// The revision of its last event, or of its last extra or requested notification.
+    pub known_revision: i64,
     pub allows_fragments: bool,
     /// `None` while the watcher is paused.
     pub feed: Option<FeedId>,
@@ -33,8 +35,6 @@ pub struct Stream {
     pub is_creating: bool,
     /// The highest revision that the client has learned from its watchers.
     pub newest_revision: i64,
-    /// The revision of the last answer to a progress request, or of the last extra notifications.
-    pub progress_revision: i64,
     /// The status with which the stream ends after the responses in its outbox.
     pub end: Option<Status>,
     next_id: WatchId,
@@ -48,7 +48,6 @@ impl Stream {
             outbox: Outbox::new(events),
             is_creating: false,
             newest_revision: 0,
-            progress_revision: 0,
             end: None,
             next_id: 0,
         }

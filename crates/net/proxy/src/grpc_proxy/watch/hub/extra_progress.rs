@@ -37,7 +37,10 @@ impl Hub {
             *polls_left -= 1;
             *polls_left > 0
         });
-        if self.needs_polls() && self.progress_round.is_none() {
+
+        // The member ignores a request while a feed replays. And a late answer must not count for such a feed.
+        let are_feeds_live = || self.feeds.by_id.values().all(|feed| feed.is_created && feed.is_live);
+        if self.needs_polls() && self.progress_round.is_none() && are_feeds_live() {
             self.progress_round = Some(ProgressRound { streams: [].into(), last_feed: self.feeds.last_id });
             self.requests.push_back(RequestUnion::ProgressRequest(WatchProgressRequest {}));
         }
@@ -48,20 +51,17 @@ impl Hub {
         let revision = header.revision;
         for id in self.requesters.keys() {
             let Some(stream) = self.streams.get_mut(id) else { continue };
-            if stream.progress_revision >= revision
-                || stream.newest_revision > revision
-                || stream.outbox.is_full()
-            {
+            if stream.newest_revision > revision || stream.outbox.is_full() {
                 continue;
             }
 
-            for (watch_id, watcher) in &stream.watchers {
+            for (watch_id, watcher) in &mut stream.watchers {
                 let feed = watcher.feed.and_then(|feed| self.feeds.by_id.get(&feed));
                 let has_all_events = feed.is_some_and(|feed| feed.next > revision);
-                let has_started = watcher.next <= revision;
-                if watcher.subject.progress_notify && has_all_events && has_started {
+                let is_news = watcher.next <= revision && watcher.known_revision < revision;
+                if watcher.subject.progress_notify && has_all_events && is_news {
                     stream.newest_revision = revision;
-                    stream.progress_revision = revision;
+                    watcher.known_revision = revision;
                     stream.outbox.push(&response(header, *watch_id));
                 }
             }

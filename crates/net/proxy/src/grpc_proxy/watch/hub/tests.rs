@@ -428,8 +428,26 @@ fn only_the_stream_that_has_requested_progress_gets_extra_notifications() {
         })
     };
     assert_eq!(poll_after(Some("b")), [vec![(0, 2)], vec![]]);
-    for _ in 0..50 {
-        assert_eq!(poll_after(None), [[], []]);
+    for key in [None, Some("a")].into_iter().chain([None; 50]) {
+        assert_eq!(poll_after(key), [[], []]);
     }
     assert_eq!(poll_after(Some("b")), [[], []]);
+}
+
+#[test]
+fn no_poll_is_sent_while_a_feed_replays() {
+    let mut world = World::new();
+    world.put("b");
+    let requester = world.watch(WatchCreateRequest { progress_notify: true, ..from("a", 0) });
+    world.request(requester, PROGRESS);
+
+    let replaying = world.hub.open();
+    world.hub.on_request(replaying, RequestUnion::CreateRequest(from("b", 1)));
+    assert!(world.serve_request());
+    world.hub.poll_progress();
+    assert_eq!(world.hub.take_request(), None);
+
+    world.settle();
+    world.hub.poll_progress();
+    assert_eq!(world.hub.take_request(), Some(PROGRESS));
 }
