@@ -63,8 +63,7 @@ pub const INCOMING_MAX: usize = 8;
 
 /// Sends a snapshot with the database `source`, and reports the result to the node.
 pub(super) fn send(peers: Peers, message: Message, source: SnapshotSource) {
-    let transport = peers.clone();
-    let transfer = async move {
+    peers.clone().spawn(async move {
         let to = message.to;
         let ok = match peers.get(to) {
             Some(peer) => {
@@ -84,13 +83,6 @@ pub(super) fn send(peers: Peers, message: Message, source: SnapshotSource) {
             None => false,
         };
         peers.input(Input::SnapshotSent { peer: to, ok });
-    };
-
-    transport.clone().spawn(async move {
-        match OwnLoop::start("peer-snapshot".into()) {
-            Some(own_loop) => transport.run_on(own_loop.runtime(), transfer).await,
-            None => transfer.await,
-        }
     });
 }
 
@@ -187,13 +179,27 @@ impl Peers {
             CopyError::Stalled
         };
         let request = pipeline::request(self, "/raft/snapshot", "application/octet-stream", outgoing);
-        let exchange = async {
-            let response = self.dialer_for(peer).send(url, request).await?;
+        let dialer = self.dialer_for(peer).clone();
+        let url = url.to_owned();
+        let (respond, response) = oneshot::channel();
+        let exchange = async move {
+            let response = dialer.send(&url, request).await?;
             let status = response.status();
             Ok::<_, client::Error>((status, client::collect(response.into_body(), RESPONSE_BYTES_MAX).await?))
         };
+
+        // Only the connection moves there. The shared loop keeps the reader of the file, and waits for it at a stop.
+        let own_loop = OwnLoop::start("peer-snapshot".into());
+        let runtime = own_loop.as_ref().map_or(&self.0.deps.runtime, OwnLoop::runtime);
+        let exchange = async {
+            self.run_on(runtime, async { drop(respond.send(exchange.await)) }).await;
+            response
+                .await
+                .map_err(|_| "the member is stopping".to_owned())?
+                .map_err(|error| error.to_string())
+        };
         let (status, body) = tokio::select! {
-            response = exchange => response.map_err(|error| error.to_string())?,
+            response = exchange => response?,
             error = failure => return Err(error.to_string()),
         };
         pipeline::check_response(self, peer, status, &body)
