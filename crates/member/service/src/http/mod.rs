@@ -1,9 +1,9 @@
 //! HTTP endpoints that are not gRPC, and the services of the listeners.
 
 mod access;
-mod host;
 mod gateway;
 mod health;
+mod host;
 mod metrics;
 mod peer;
 mod peer_requests;
