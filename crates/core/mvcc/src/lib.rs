@@ -55,7 +55,7 @@ pub use lazy_range::{LazyRange, MaybeLazyRange};
 pub use pinned::PinnedKeys;
 pub use query::{RangeQuery, RangeResult, SortOrder, SortTarget};
 pub use read_view::{KvReader, View};
-pub use readable_hash::hash_readable_records;
+pub use readable_hash::{ReadableHash, hash_readable_records};
 pub use record::{key_after, summarize};
 pub use restore::{check_records, outline_matches_records};
 pub use revision::{RecordKey, Revision};

@@ -1,7 +1,7 @@
 //! Computes the hash of [`crate::PinnedKeys::hash`] without an index.
 //!
 //! The index would only tell which records a compaction removes. Grouping the keys by their hash tells that too, and
-//! costs far less than sorting them. The result is combined from the checksums of the records, so no value is read.
+//! costs far less than sorting them. The result is combined from the checksums of the records.
 
 use backend::{Bucket, ReadTx, Stored, schema};
 use crc32c::{crc32c, crc32c_append, crc32c_combine};
@@ -10,17 +10,25 @@ use crate::block::Keys;
 use crate::restore::{PARTS_MAX, read_compact_revision};
 use crate::revision::REVISION_LEN;
 use crate::run::in_parallel;
+use crate::sequence::{PartialSequence, Sequence};
 use crate::{Error, RecordKey, Revision, record};
 
 /// The keys are grouped in this many shards, which are processed in parallel.
 const SHARDS: usize = 32;
 
-/// Returns the CRC-32C of all records that a read can return, as [`crate::PinnedKeys::hash`] does after
-/// [`crate::Kv::open`]. Only [`crate::check_records`] finds missing records and damaged values.
+/// The result of [`hash_readable_records`].
+pub struct ReadableHash {
+    /// The CRC-32C of all records that a read can return, as [`crate::PinnedKeys::hash`] has it after [`crate::Kv::open`].
+    pub hash: u32,
+    /// Whether no record is missing.
+    pub completeness: Result<(), Error>,
+}
+
+/// Hashes the records, and in the same pass checks all that [`crate::check_records`] does.
 ///
 /// # Errors
 /// [`Error::Damaged`] if a record or a stored compact revision is malformed, [`Error::Backend`].
-pub fn hash_readable_records(tx: &ReadTx) -> Result<u32, Error> {
+pub fn hash_readable_records(tx: &ReadTx) -> Result<ReadableHash, Error> {
     let scheduled = read_compact_revision(tx, schema::meta::SCHEDULED_COMPACT)?;
     let finished = read_compact_revision(tx, schema::meta::FINISHED_COMPACT)?;
     let compacted = finished.max(scheduled).unwrap_or(-1);
@@ -34,7 +42,9 @@ pub fn hash_readable_records(tx: &ReadTx) -> Result<u32, Error> {
     let starts = std::iter::once(&[][..]).chain(cuts.iter().map(Vec::as_slice));
     let ends = cuts.iter().map(|cut| Some(cut.as_slice())).chain([None]);
     let ranges = Vec::from_iter(starts.zip(ends));
-    let mut parts = in_parallel(&ranges, |(from, to)| Part::read(tx, from, *to, compacted))?;
+    let start = Sequence::after(compacted);
+    let mut parts = in_parallel(&ranges, |(from, to)| Part::read(tx, from, *to, compacted, &start))?;
+    let completeness = start.join(parts.iter_mut().map(|part| std::mem::take(&mut part.revisions)));
 
     let shards = Vec::from_iter(0..SHARDS);
     let superseded = in_parallel(&shards, |shard| Ok(find_superseded(&parts, *shard)))?;
@@ -43,7 +53,8 @@ pub fn hash_readable_records(tx: &ReadTx) -> Result<u32, Error> {
     }
 
     let hashes = in_parallel(&parts, |part| Ok(part.hash()))?;
-    Ok(hashes.into_iter().fold(0, |total, (hash, len)| crc32c_combine(total, hash, len)))
+    let hash = hashes.into_iter().fold(0, |total, (hash, len)| crc32c_combine(total, hash, len));
+    Ok(ReadableHash { hash, completeness })
 }
 
 /// Consecutive records.
@@ -55,6 +66,7 @@ struct Part {
     /// The hash of the key and the position of each record up to the compact revision.
     shards: [Vec<(u32, u32)>; SHARDS],
     last_revision: Option<Revision>,
+    revisions: PartialSequence,
 }
 
 struct Record {
@@ -75,28 +87,39 @@ struct Entry {
 }
 
 impl Part {
-    fn read(tx: &ReadTx, from: &[u8], to: Option<&[u8]>, compacted: i64) -> Result<Part, Error> {
+    fn read(
+        tx: &ReadTx,
+        from: &[u8],
+        to: Option<&[u8]>,
+        compacted: i64,
+        start: &Sequence,
+    ) -> Result<Part, Error> {
         let mut part = Part::default();
         tx.scan(Bucket::Key, from, to, |scanned| {
             let (stored_key, stored) = scanned?;
-            part.push(stored_key, stored, compacted)
+            part.push(stored_key, stored, compacted, start)
         })?;
         tx.advise_dont_need();
         Ok(part)
     }
 
-    fn push(&mut self, stored_key: &[u8], stored: Stored<'_>, compacted: i64) -> Result<(), Error> {
+    fn push(
+        &mut self,
+        stored_key: &[u8],
+        stored: Stored<'_>,
+        compacted: i64,
+        start: &Sequence,
+    ) -> Result<(), Error> {
         let RecordKey { revision, tombstone } = record::decode_key(stored_key)?;
         let is_compacted = revision.main <= compacted;
+        let value = stored.value()?;
         // The index and `check_records` ignore revision 0.
-        if revision.main == 0 {
-            stored.value()?;
-            if is_compacted {
-                return Ok(());
-            }
+        if revision.main > 0 {
+            self.revisions.add(start, revision);
+        } else if is_compacted {
+            return Ok(());
         }
 
-        let value = stored.unchecked_value();
         let key = record::fields(value, revision)?.key;
         let pos = self.records.len();
         let repeats_revision = self.last_revision == Some(revision);

@@ -17,7 +17,7 @@ use crate::kv::Shared;
 use crate::prefix_quota::{Ledger, Rules};
 use crate::record;
 use crate::run::{self, Run};
-use crate::sequence::Sequence;
+use crate::sequence::{PartialSequence, Sequence};
 use crate::{Error, Kv, Revision};
 
 /// Maximum number of parts of a scan, each of which becomes a run.
@@ -99,36 +99,24 @@ fn scan(tx: &ReadTx) -> Result<Vec<Run>, Error> {
 pub fn check_records(tx: &ReadTx) -> Result<(), Error> {
     let scheduled = read_compact_revision(tx, schema::meta::SCHEDULED_COMPACT)?;
     let compacted = read_compact_revision(tx, schema::meta::FINISHED_COMPACT)?.max(scheduled);
-    let mut sequence = Sequence::after(compacted.unwrap_or(0));
+    let start = Sequence::after(compacted.unwrap_or(0));
     let cuts = cuts(tx)?;
     let parts: Vec<&[Vec<u8>]> = cuts.windows(2).collect();
-    let checked = run::in_parallel(&parts, |part| check_part(tx, &part[0], &part[1], &sequence))?;
-    for (first, at_end) in checked.into_iter().flatten() {
-        sequence.add(first)?;
-        sequence = at_end;
-    }
-    Ok(())
+    let checked = run::in_parallel(&parts, |part| check_part(tx, &part[0], &part[1], &start))?;
+    start.join(checked)
 }
 
-/// Checks the records with `from <= key < to`. Returns the first revision, and the sequence after the last one.
-fn check_part(
-    tx: &ReadTx,
-    from: &[u8],
-    to: &[u8],
-    start: &Sequence,
-) -> Result<Option<(Revision, Sequence)>, Error> {
-    let mut checked: Option<(Revision, Sequence)> = None;
+/// Checks the records with `from <= key < to`.
+fn check_part(tx: &ReadTx, from: &[u8], to: &[u8], start: &Sequence) -> Result<PartialSequence, Error> {
+    let mut revisions = PartialSequence::default();
     tx.for_each::<Error>(Bucket::Key, from, Some(to), |key, value| {
         let revision = record::decode_key(key)?.revision;
         record::fields(value, revision)?;
-        match &mut checked {
-            Some((_, sequence)) => sequence.add(revision)?,
-            None => checked = Some((revision, start.skipped_to(revision))),
-        }
+        revisions.add(start, revision);
         Ok(())
     })?;
     tx.advise_dont_need();
-    Ok(checked)
+    Ok(revisions)
 }
 
 /// Like [`scan`], without reading the database.

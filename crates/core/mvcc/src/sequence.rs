@@ -40,11 +40,42 @@ impl Sequence {
         Ok(())
     }
 
+    /// Checks that `parts` continue this sequence, one after the other.
+    pub fn join(mut self, parts: impl IntoIterator<Item = PartialSequence>) -> Result<(), Error> {
+        for PartialSequence { ends, gap } in parts {
+            let Some((first, at_end)) = ends else { continue };
+            self.add(first)?;
+            gap.map_or(Ok(()), Err)?;
+            self = at_end;
+        }
+        Ok(())
+    }
+
     /// Checks that the records have reached the main revision `end`.
     pub fn finish(&self, end: i64) -> Result<(), Error> {
         match self.last.main < end {
             true => Err(Error::Damaged(format!("records are missing after revision {}", self.last.main))),
             false => Ok(()),
+        }
+    }
+}
+
+/// The revisions of consecutive records, which are checked apart from the others.
+#[derive(Default)]
+pub(crate) struct PartialSequence {
+    /// The first revision, and the state after the last one.
+    ends: Option<(Revision, Sequence)>,
+    /// The first gap between them.
+    gap: Option<Error>,
+}
+
+impl PartialSequence {
+    /// `start` is the state before the first part.
+    pub fn add(&mut self, start: &Sequence, revision: Revision) {
+        match &mut self.ends {
+            None => self.ends = Some((revision, start.skipped_to(revision))),
+            Some((_, sequence)) if self.gap.is_none() => self.gap = sequence.add(revision).err(),
+            Some(_) => {}
         }
     }
 }

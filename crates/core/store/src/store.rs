@@ -93,10 +93,24 @@ impl Store {
 
     /// Finds the damage for which [`Store::open`] would refuse a database, without the memory for an index.
     pub fn inspect(mut backend: Backend) -> Result<Inspection, Error> {
-        load_tables(&mut backend, 0)?;
-        Emulation::load(&backend)?;
+        Store::check_tables(&mut backend)?;
         mvcc::check_records(&backend.read())?;
         Inspection::of(&backend)
+    }
+
+    /// Like [`Store::inspect`], but returns the hash of the readable records, which takes no second pass.
+    pub fn inspect_and_hash(mut backend: Backend) -> Result<u32, Error> {
+        Store::check_tables(&mut backend)?;
+        let readable = mvcc::hash_readable_records(&backend.read())?;
+        readable.completeness?;
+        Inspection::of(&backend)?;
+        Ok(readable.hash)
+    }
+
+    fn check_tables(backend: &mut Backend) -> Result<(), Error> {
+        load_tables(backend, 0)?;
+        Emulation::load(backend)?;
+        Ok(())
     }
 
     /// Loads the state from the database, and checks all that it reads. Does not change the file.

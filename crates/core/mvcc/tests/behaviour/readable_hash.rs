@@ -14,7 +14,9 @@ fn assert_equal_hashes(store: &mut Store) {
     for _ in 0..2 {
         store.reopen();
         let expected = store.reader().pin_keys().hash(&|| false).unwrap();
-        assert_eq!(Some(mvcc::hash_readable_records(&store.backend.read()).unwrap()), expected);
+        let readable = mvcc::hash_readable_records(&store.backend.read()).unwrap();
+        assert_eq!(Some(readable.hash), expected);
+        assert_eq!(readable.completeness.is_ok(), mvcc::check_records(&store.backend.read()).is_ok());
         store.backend.commit().unwrap();
     }
 }
@@ -90,4 +92,16 @@ fn hashes_are_equal_for_records_that_no_member_writes() {
         store.backend.put(Bucket::Meta, schema::meta::SCHEDULED_COMPACT.into(), put(compacted).into());
         assert_equal_hashes(&mut store);
     }
+}
+
+#[test]
+fn missing_record_is_found_in_the_same_pass() {
+    let mut store = Store::new();
+    for _ in 0..3 {
+        store.put("k", "v");
+    }
+    store.backend.delete(Bucket::Key, &Revision::new(3, 0).to_bytes());
+
+    let readable = mvcc::hash_readable_records(&store.backend.read()).unwrap();
+    assert!(readable.completeness.unwrap_err().to_string().contains("between revisions 2 and 4"));
 }
