@@ -13,6 +13,7 @@ use mvcc::{RecordKey, Revision};
 use sha2::{Digest, Sha256};
 use store::Member;
 
+use crate::hashed_copy::{HashedCopy, STEP_BYTES};
 use crate::source::{PART_BYTES, Source};
 use crate::syncer::Syncer;
 use crate::{Cancel, Error, Event, Observer, Options, Writer};
@@ -47,17 +48,19 @@ pub fn copy(
         return Err(Error::database(&options.snapshot, backend::Error::NotBolt(options.snapshot.clone())));
     }
     let failed = |error| Error::file("write", db, error);
-    let mut writer = Writer::new(cancel.defer(|| OsDisk.open(db, Open::truncate(0o600)).map_err(failed))?);
+    let file = cancel.defer(|| OsDisk.open(db, Open::truncate(0o600)).map_err(failed))?;
+    let mut copy = HashedCopy::start(&options.snapshot, db, file)?;
+
     observer(Event::CopyStarted { total_bytes: source.len() });
-    let hash = source.read(|part| {
+    for offset in (0..source.len()).step_by(STEP_BYTES as usize) {
         cancel.check()?;
-        let bytes = part.len() as u64;
-        writer.write(part).map_err(failed)?;
+        let bytes = STEP_BYTES.min(source.len() - offset);
+        copy.step(bytes)?;
         observer(Event::Copied { bytes });
-        Ok(())
-    })?;
+    }
     observer(Event::CopyFinished);
-    let syncer = writer.finish_writes().map_err(failed)?;
+
+    let (hash, syncer) = copy.finish()?;
     if !options.skip_hash_check {
         source.check(hash)?;
     }
@@ -199,17 +202,16 @@ pub fn edit(
     }
     backend.commit().map_err(failed)?;
 
-    let cluster_id = match &options.identity {
-        Some(identity) => identity.cluster_id,
-        None if options.has_go_cluster_id => bootstrap::cluster_id(members),
-        None => {
-            let keys = mvcc::hash_readable_records(&backend.read())
-                .map_err(|error| Error::content(&options.snapshot, error))?;
+    let given_id = options.identity.as_ref().map(|identity| identity.cluster_id);
+    let known_id = given_id.or_else(|| options.has_go_cluster_id.then(|| bootstrap::cluster_id(members)));
+    let checked_id = match known_id {
+        Some(id) => store::Store::inspect(backend).map(|_| id),
+        None => store::Store::inspect_and_hash(backend).map(|keys| {
             let contents = [revision.cast_unsigned(), options.revision_bump, keys.into()];
             bootstrap::restored_cluster_id(members, contents.map(u64::to_be_bytes).as_flattened())
-        }
+        }),
     };
-    store::Store::inspect(backend).map_err(|error| Error::content(&options.snapshot, error))?;
+    let cluster_id = checked_id.map_err(|error| Error::content(&options.snapshot, error))?;
     members.iter().for_each(|member| observer(Event::MemberAdded { cluster_id, member }));
     Ok(Edited { revision, hash, has_alarm: kind != Kind::Built && !alarms.is_empty(), cluster_id })
 }

@@ -11,6 +11,7 @@ mod cancel;
 mod database;
 mod error;
 mod event;
+mod hashed_copy;
 mod log;
 mod options;
 mod replay;

@@ -1,9 +1,7 @@
 //! Client snapshots: a bolt file, followed by its SHA-256.
 
-use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::mpsc::sync_channel;
 
 use bytes::{Bytes, BytesMut};
 use disk::{Disk, File, Open};
@@ -16,7 +14,6 @@ const SECTOR_BYTES: u64 = 512;
 /// Length of the hash.
 pub const HASH_BYTES: usize = 32;
 pub(crate) const PART_BYTES: usize = 256 << 10;
-const UNHASHED_PARTS_MAX: usize = 16;
 
 /// A SHA-256 hash.
 pub type Hash = [u8; HASH_BYTES];
@@ -51,27 +48,18 @@ impl Source {
         self.len == 0
     }
 
-    /// Reads the bolt file in parts, passes them to `each`, and returns its hash, which another thread computes.
+    /// Reads the bolt file in parts, passes them to `each`, and returns its hash.
     pub fn read(&self, mut each: impl FnMut(Bytes) -> Result<(), Error>) -> Result<Hash, Error> {
-        let (parts, queue) = sync_channel::<Bytes>(UNHASHED_PARTS_MAX);
-        let hashing = std::thread::spawn(move || queue.iter().fold(Sha256::new(), Sha256::chain_update));
-
-        // New buffers would cost page faults, so those that are released are used again.
-        let mut lent: VecDeque<Bytes> = VecDeque::new();
-        for offset in (0..self.len).step_by(PART_BYTES) {
-            let released = lent.pop_front_if(|oldest| oldest.is_unique());
-            let mut part = released.map(BytesMut::from).unwrap_or_default();
-            part.resize((self.len - offset).min(PART_BYTES as u64) as usize, 0);
+        let (mut hash, mut offset) = (Sha256::new(), 0);
+        while offset < self.len {
+            let part_len = PART_BYTES.min(usize::try_from(self.len - offset).unwrap_or(usize::MAX));
+            let mut part = BytesMut::zeroed(part_len);
             self.read_at(&mut part, offset)?;
-
-            let part = part.freeze();
-            lent.push_back(part.clone());
-            parts.send(part.clone()).expect("the hashing thread runs until the channel closes");
-            each(part)?;
+            hash.update(&part);
+            each(part.freeze())?;
+            offset += part_len as u64;
         }
-
-        drop(parts);
-        Ok(hashing.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)).finalize().into())
+        Ok(hash.finalize().into())
     }
 
     /// Compares the hash of the content with the one in the file.

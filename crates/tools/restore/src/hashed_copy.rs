@@ -1,0 +1,93 @@
+//! Copies a snapshot, while other threads hash and sync the copy.
+//!
+//! The kernel does the copying, which takes no time on a file system that can share blocks. The threads share no buffer,
+//! because moving one between cores costs as much as its hash.
+
+use std::fs;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::thread::{JoinHandle, spawn};
+
+use disk::File;
+use sha2::{Digest, Sha256};
+
+use crate::Error;
+use crate::source::{Hash, PART_BYTES};
+use crate::syncer::Syncer;
+
+/// A good length for a step.
+pub const STEP_BYTES: u64 = 4 << 20;
+/// The copy stays at most this many steps ahead, so that the hash finds its bytes in the page cache.
+const UNHASHED_STEPS_MAX: usize = 8;
+
+pub struct HashedCopy {
+    source: fs::File,
+    source_path: PathBuf,
+    target: fs::File,
+    target_path: PathBuf,
+    steps: SyncSender<u64>,
+    hashing: JoinHandle<io::Result<Hash>>,
+    syncer: Syncer,
+}
+
+impl HashedCopy {
+    /// `file` is the empty file at `target`.
+    pub fn start(source: &Path, target: &Path, file: Arc<dyn File>) -> Result<HashedCopy, Error> {
+        let open = |path, options: &mut fs::OpenOptions| {
+            options.open(path).map_err(|error| Error::file("open", path, error))
+        };
+        let (steps, unhashed) = sync_channel(UNHASHED_STEPS_MAX);
+
+        Ok(HashedCopy {
+            source: open(source, fs::File::options().read(true))?,
+            source_path: source.to_owned(),
+            target: open(target, fs::File::options().write(true))?,
+            target_path: target.to_owned(),
+            steps,
+            syncer: Syncer::new(file.clone()),
+            hashing: spawn(move || hash(&*file, &unhashed)),
+        })
+    }
+
+    /// Copies the next `bytes`.
+    pub fn step(&mut self, bytes: u64) -> Result<(), Error> {
+        match io::copy(&mut (&self.source).take(bytes), &mut self.target) {
+            Ok(copied) if copied == bytes => {}
+            Ok(_) => return Err(Error::file("read", &self.source_path, io::ErrorKind::UnexpectedEof.into())),
+            Err(error) if disk::is_full(&error) => {
+                return Err(Error::file("write", &self.target_path, error));
+            }
+            Err(error) => return Err(Error::file("copy", &self.source_path, error)),
+        }
+
+        self.syncer.request();
+        // If the other thread has failed, `finish` reports why.
+        let _ = self.steps.send(bytes);
+        Ok(())
+    }
+
+    /// Returns the hash of the copy. Its syncs go on in the background.
+    pub fn finish(self) -> Result<(Hash, Syncer), Error> {
+        drop(self.steps);
+        let hash = self.hashing.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        Ok((hash.map_err(|error| Error::file("read", &self.target_path, error))?, self.syncer))
+    }
+}
+
+fn hash(file: &dyn File, steps: &Receiver<u64>) -> io::Result<Hash> {
+    let mut hash = Sha256::new();
+    let mut buffer = vec![0; PART_BYTES];
+    let mut offset = 0;
+    for bytes in steps {
+        let end = offset + bytes;
+        while offset < end {
+            let part = &mut buffer[..(end - offset).min(PART_BYTES as u64) as usize];
+            file.read_exact_at(part, offset)?;
+            hash.update(&*part);
+            offset += part.len() as u64;
+        }
+    }
+    Ok(hash.finalize().into())
+}
