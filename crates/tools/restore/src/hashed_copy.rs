@@ -1,7 +1,6 @@
 //! Copies a snapshot, while other threads hash and sync the copy.
 //!
-//! The kernel does the copying, which takes no time on a file system that can share blocks. The threads share no buffer,
-//! because moving one between cores costs as much as its hash.
+//! The kernel does the copying, which takes no time on a file system that can share blocks.
 
 use std::fs;
 use std::io::{self, Read};
@@ -76,14 +75,18 @@ impl HashedCopy {
     }
 }
 
+/// Some processors copy from the page cache several times more slowly into a buffer that begins just after a page.
+#[repr(align(4096))]
+struct Aligned([u8; PART_BYTES]);
+
 fn hash(file: &dyn File, steps: &Receiver<u64>) -> io::Result<Hash> {
     let mut hash = Sha256::new();
-    let mut buffer = vec![0; PART_BYTES];
+    let mut buffer = Box::new(Aligned([0; PART_BYTES]));
     let mut offset = 0;
     for bytes in steps {
         let end = offset + bytes;
         while offset < end {
-            let part = &mut buffer[..(end - offset).min(PART_BYTES as u64) as usize];
+            let part = &mut buffer.0[..(end - offset).min(PART_BYTES as u64) as usize];
             file.read_exact_at(part, offset)?;
             hash.update(&*part);
             offset += part.len() as u64;
