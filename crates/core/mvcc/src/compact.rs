@@ -3,7 +3,8 @@
 //! etcd's hash needs all records, also those that stay. Another thread can read them ([`CompactionRead`]), so that the writer
 //! only queues the deletes.
 //!
-//! Damage is reported, but stops no compaction. A damaged value is kept or deleted like any other. An unreadable node stays.
+//! Damage is reported, but stops no compaction. A damaged value is kept or deleted like any other. An unreadable node stays,
+//! and so does a record that is out of order.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -115,7 +116,7 @@ struct Scan {
     has_ledger: bool,
     /// Set after an unreadable node. It may have a key that would come back without its tombstone.
     keeps_tombstones: bool,
-    damage: Option<backend::Error>,
+    damage: Option<Error>,
     /// The result of a [`CompactionRead`].
     found: Option<Result<Found, Error>>,
 }
@@ -244,7 +245,7 @@ impl Kv {
         if let Some(error) = scan.damage.take() {
             // A hash over damaged or skipped records would differ from that of the other members.
             scan.digest = None;
-            self.shared.note(&error.into());
+            self.shared.note(&error);
         }
         drop(scan);
         job.phase = Phase::Records;
@@ -284,19 +285,29 @@ impl Scan {
     /// Finds the next records that are not kept.
     fn read(&mut self, tx: &ReadTx, budget: usize) -> Result<Found, Error> {
         assert!(budget > 0, "the scan would never advance");
-        let (mut found, mut count) = (Found::default(), 0);
+        let mut found = Found::default();
+        let mut count = 0;
+        let mut last_key = self.from.to_vec();
         let read = tx.scan(Bucket::Key, &self.from, Some(&self.end), |scanned| {
             let Ok((key, record)) = scanned else {
                 self.keeps_tombstones = true;
-                self.damage = scanned.err();
+                self.damage = scanned.err().map(Error::from);
                 return Ok(());
             };
+            // Without a checksum, a key can be wrong. A step that began at this one would go back, and never end.
+            if key < &last_key[..] || key == last_key && count > 0 {
+                self.keeps_tombstones = true;
+                self.damage =
+                    Some(Error::Damaged("the records are not in the order of their revisions".into()));
+                return Ok(());
+            }
             if count == budget || found.pruning.scanned_bytes() >= STEP_BYTES_MAX {
                 return Err(Stop::Full(Bytes::copy_from_slice(key)));
             }
             count += 1;
+            key.clone_into(&mut last_key);
             let value = record.value().unwrap_or_else(|error| {
-                self.damage = Some(error);
+                self.damage = Some(error.into());
                 record.unchecked_value()
             });
             let stored = record::decode_key(key).map_err(Stop::Failed)?;
