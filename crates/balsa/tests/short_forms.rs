@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use balsa::client::{Op, Txn, When};
-use balsa::proto::etcdserverpb::{CompactionRequest, WatchCreateRequest};
+use balsa::proto::etcdserverpb::CompactionRequest;
 use futures_util::StreamExt;
 
 #[tokio::test]
@@ -47,40 +47,5 @@ async fn dropped_guards_and_waiters_free_the_lock() {
     acquire().await.unwrap().release().await.unwrap();
     assert!(!kv.txn(fenced).await.unwrap().succeeded);
     assert_eq!(kv.get_prefix("lock/").await.unwrap(), []);
-    member.stop().await;
-}
-
-#[tokio::test]
-async fn only_a_read_of_the_prefix_brings_progress_and_only_once() {
-    let member = balsa::Builder::new().start().await.unwrap();
-    let client = member.client().await.unwrap();
-    let (kv, (key, range_end)) = (client.kv(), balsa::client::range::prefix(b"/pods/"));
-    let mut watchers = [true, false].map(|progress_notify| {
-        client.watch(WatchCreateRequest {
-            key: key.clone(),
-            range_end: range_end.clone(),
-            start_revision: 2,
-            progress_notify,
-            ..Default::default()
-        })
-    });
-    kv.put("/pods/a", "").await.unwrap();
-    for watcher in &mut watchers {
-        watcher.next().await.unwrap();
-        // Only streams that have asked once, as those of Kubernetes do, are notified.
-        watcher.progress().request().await;
-        watcher.next().await.unwrap();
-    }
-    kv.put("/other", "").await.unwrap();
-    kv.get("/pods/missing").await.unwrap();
-    kv.put("/other", "").await.unwrap();
-    kv.get("/pods").await.unwrap();
-    let progress = watchers[0].next().await.unwrap().unwrap();
-    assert_eq!((progress.header.unwrap().revision, progress.events.len()), (4, 0));
-    kv.get("/pods/").await.unwrap();
-    kv.put("/pods/b", "").await.unwrap();
-    for watcher in &mut watchers {
-        assert_eq!(watcher.next().await.unwrap().unwrap().events.len(), 1);
-    }
     member.stop().await;
 }

@@ -54,8 +54,11 @@ fn writes_return_after_the_leader_falls_silent() {
 #[test]
 fn all_commands_are_timed() {
     let figure = measure(&["commands-20k"]);
-    assert!(figure("etcdctl watch /r/ --prefix --rev={updated} --prev-kv -w json, ms") > 0.0);
-    assert!(figure("etcdctl del /r/ --prefix, ms") > 0.0);
+    for values in ["text", "binary"] {
+        for command in ["watch /r/ --prefix --rev={updated} --prev-kv -w json", "del /r/ --prefix"] {
+            assert!(figure(&format!("{values}: etcdctl {command}, ms")) > 0.0);
+        }
+    }
 }
 
 #[test]

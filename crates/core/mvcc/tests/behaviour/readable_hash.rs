@@ -100,7 +100,9 @@ fn missing_record_is_found_in_the_same_pass() {
     for _ in 0..3 {
         store.put("k", "v");
     }
+    store.backend.commit().unwrap();
     store.backend.delete(Bucket::Key, &Revision::new(3, 0).to_bytes());
+    store.backend.commit().unwrap();
 
     let readable = mvcc::hash_readable_records(&store.backend.read()).unwrap();
     assert!(readable.completeness.unwrap_err().to_string().contains("between revisions 2 and 4"));
