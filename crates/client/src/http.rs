@@ -9,7 +9,7 @@ use http_body_util::Empty;
 use tonic::Status;
 
 use crate::balancer::Balancer;
-use crate::{Client, Error};
+use crate::{Client, Error, within};
 
 /// Limit on the length of a response. The metrics of a large cluster have less than one megabyte.
 const BODY_BYTES_MAX: usize = 64 << 20;
@@ -21,12 +21,7 @@ impl Client {
     /// The connection failed, or there was no response. The request is not retried.
     #[doc(hidden)]
     pub async fn http_get(&self, path: &str) -> Result<http::Response<String>, Error> {
-        match self.timeout {
-            Some(limit) => {
-                tokio::time::timeout(limit, self.fetch(path)).await.unwrap_or(Err(Error::Deadline))
-            }
-            None => self.fetch(path).await,
-        }
+        within(self.time_limit(), self.fetch(path)).await?
     }
 
     fn fetch<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<http::Response<String>, Error>> {

@@ -33,7 +33,7 @@ mod unary;
 mod watch;
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 pub use error::Error;
 #[doc(hidden)]
@@ -59,6 +59,10 @@ use dial::TlsSettings;
 use proto::etcdserverpb::AuthenticateRequest;
 use tokens::Tokens;
 
+async fn within<T>(limit: Option<Duration>, future: impl Future<Output = T>) -> Result<T, Error> {
+    tokio::time::timeout(limit.unwrap_or(Duration::MAX), future).await.map_err(|_| Error::Deadline)
+}
+
 /// A client of a cluster. Clones are cheap and share one connection.
 #[derive(Clone)]
 pub struct Client {
@@ -68,6 +72,7 @@ pub struct Client {
     /// Auth tokens, one of which is sent as the metadata `token`. It is renewed when the server rejects it.
     tokens: Arc<parking_lot::RwLock<Tokens>>,
     timeout: Option<Duration>,
+    deadline: Option<Instant>,
     accepts_damage: bool,
     /// Whether no call may go without a token.
     requires_token: bool,
@@ -100,6 +105,7 @@ impl Client {
             tls,
             tokens: Arc::new(parking_lot::RwLock::new(Tokens::new(options.token.clone()))),
             timeout: options.dial_limit(),
+            deadline: None,
             accepts_damage: false,
             requires_token: false,
             options: Arc::new(options),
@@ -111,6 +117,29 @@ impl Client {
     pub fn with_timeout(mut self, timeout: Option<Duration>) -> Client {
         self.timeout = timeout;
         self
+    }
+
+    /// Ends all calls and connection attempts at `deadline`, also those of the clients that are made from this one.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn with_deadline(self, deadline: Option<Instant>) -> Client {
+        Client { deadline, ..self }
+    }
+
+    /// Returns the value of [`Client::with_deadline`].
+    #[must_use]
+    #[doc(hidden)]
+    pub fn deadline(&self) -> Option<Instant> {
+        self.deadline
+    }
+
+    /// Returns the time that a call may take if it begins now.
+    fn time_limit(&self) -> Option<Duration> {
+        self.timeout.into_iter().chain(self.time_left()).min()
+    }
+
+    fn time_left(&self) -> Option<Duration> {
+        self.deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()))
     }
 
     /// Lets a member of Balsa answer ranges although it knows that its data is wrong. Only for finding out what differs.
@@ -156,14 +185,15 @@ impl Client {
     /// The endpoint does not accept the connection.
     #[doc(hidden)]
     pub async fn check_connection(&self) -> Result<(), Error> {
-        Balancer::new(&self.options, &self.tls).open_first().await.map(drop)
+        let balancer = Balancer::new(&self.options, &self.tls);
+        within(self.time_left(), balancer.open_first()).await?.map(drop)
     }
 
     /// Connects to the first endpoint, and returns the time at which the first certificate that it presents expires.
     /// Returns `None` without TLS, or if the handshake fails.
     #[doc(hidden)]
     pub async fn certificate_expiry(&self) -> Option<SystemTime> {
-        self.balancer.first_dialer().certificate_expiry().await
+        within(self.time_left(), self.balancer.first_dialer().certificate_expiry()).await.ok()?
     }
 
     /// Returns a client that uses the same connection without a password or a token. One from [`Client::log_in`] keeps

@@ -1,4 +1,4 @@
-//! Balsa's reports of its load and its connections: fields of the request and the response of Status that Go etcd ignores.
+//! Balsa's reports of its load, connections and health: fields of the request and the response of Status that Go etcd ignores.
 use crate::codec::encode;
 use crate::retry::RetryPolicy::Repeatable;
 use crate::{Client, Error};
@@ -9,6 +9,8 @@ struct Request {
     wants_load: bool,
     #[prost(bool, tag = "1001")]
     wants_connections: bool,
+    #[prost(bool, tag = "1002")]
+    wants_health: bool,
 }
 
 #[derive(prost::Message)]
@@ -17,6 +19,8 @@ struct Response {
     load: Option<String>,
     #[prost(string, optional, tag = "1001")]
     connections: Option<String>,
+    #[prost(string, optional, tag = "1002")]
+    health: Option<String>,
 }
 
 impl Client {
@@ -27,7 +31,7 @@ impl Client {
     /// As for [`Client::status`]. With authentication, the user needs the role `root`.
     #[doc(hidden)]
     pub async fn load_report(&self) -> Result<Option<String>, Error> {
-        Ok(self.report(Request { wants_load: true, wants_connections: false }).await?.load)
+        Ok(self.report(Request { wants_load: true, ..Request::default() }).await?.load)
     }
 
     /// Like [`Client::load_report`], for the connections and certificates of the member.
@@ -36,7 +40,16 @@ impl Client {
     /// As for [`Client::load_report`].
     #[doc(hidden)]
     pub async fn connections_report(&self) -> Result<Option<String>, Error> {
-        Ok(self.report(Request { wants_load: false, wants_connections: true }).await?.connections)
+        Ok(self.report(Request { wants_connections: true, ..Request::default() }).await?.connections)
+    }
+
+    /// Like [`Client::load_report`], for the detailed health page. Balsa up to 0.2.0 has that only over HTTP.
+    ///
+    /// # Errors
+    /// The member does not respond.
+    #[doc(hidden)]
+    pub async fn health_report(&self) -> Result<Option<String>, Error> {
+        Ok(self.report(Request { wants_health: true, ..Request::default() }).await?.health)
     }
 
     async fn report(&self, request: Request) -> Result<Response, Error> {

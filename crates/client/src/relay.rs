@@ -180,6 +180,7 @@ impl Relay {
         let options =
             Options { endpoints: vec![route.balancer.url(connection.endpoint)], ..self.options.clone() };
         let client = Client {
+            deadline: None,
             accepts_damage: false,
             requires_token: false,
             balancer: Arc::new(Balancer::new(&options, &self.tls)),

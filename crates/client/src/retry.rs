@@ -64,7 +64,7 @@ impl Client {
     ) -> Result<R, Error> {
         let mut last_refusal = None;
         let attempts = self.call_with_retries(method, policy, send, &mut last_refusal);
-        let result = match self.timeout {
+        let result = match self.time_limit() {
             None => attempts.await,
             Some(limit) => tokio::time::timeout(limit, attempts).await.unwrap_or_else(|_| {
                 if policy != RetryPolicy::Stream {

@@ -69,7 +69,7 @@ impl Client {
         request: Bytes,
     ) -> Result<Bytes, Status> {
         let mut request = self.with_metadata(request);
-        if let Some(limit) = self.timeout {
+        if let Some(limit) = self.time_limit() {
             request.set_timeout(limit);
         }
         announce_alternative(&mut request, &connection);

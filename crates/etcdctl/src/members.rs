@@ -1,5 +1,5 @@
 //! The connection and the flags of the commands that query all members.
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use client::{Client, Options};
 use diagnosis::findings::{DAMAGED, DISPUTED};
@@ -13,6 +13,11 @@ use crate::global::Global;
 
 /// Rates over a shorter interval would be too inaccurate.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
+
+/// The default time of the commands that must answer within three seconds, from the start of the process to its end.
+const ANSWER_TIME: Duration = Duration::from_millis(2700);
+/// The share of that time for a login, which waits in vain if the cluster has no leader.
+const LOGIN_SHARE: f64 = 0.5;
 
 /// Flag of the commands that read metrics.
 pub const METRICS_URL: Flag = flag(
@@ -40,15 +45,32 @@ pub fn sample_timeout(flags: &Flags) -> Duration {
 /// leader, connects without a user and returns the reason.
 pub async fn connect(call: &mut Call) -> Result<(Client, Option<String>), Failure> {
     let global = Global::resolve(&mut call.flags, "client", false).await?;
-    let options = Options { on_failed_attempt: None, ..global.options };
-    let (client, login_error) = match Client::connect(options.clone()).await {
-        Err(error) if options.user.is_some() && is_unavailable(&error) => {
-            let anonymous = Client::connect(Options { user: None, ..options }).await;
-            (anonymous.map_err(connection_failure)?, Some(reason(&error)))
-        }
-        connected => (connected.map_err(connection_failure)?, None),
-    };
+    let (client, login_error) = log_in(global.options, None).await?;
     Ok((client.with_timeout(Some(global.command_timeout)), login_error))
+}
+
+/// Like [`connect`], with one deadline for all calls to all members.
+pub async fn connect_with_deadline(call: &mut Call) -> Result<(Client, Option<String>), Failure> {
+    let global = Global::resolve(&mut call.flags, "client", false).await?;
+    let is_given = call.flags.changed("command-timeout");
+    let time = if is_given { global.command_timeout } else { ANSWER_TIME };
+    let (client, login_error) = log_in(global.options, Instant::now().checked_add(time)).await?;
+    Ok((client.with_timeout(Some(time)), login_error))
+}
+
+async fn log_in(options: Options, deadline: Option<Instant>) -> Result<(Client, Option<String>), Failure> {
+    let options = Options { on_failed_attempt: None, ..options };
+    let connect = |options| Client::connect_lazily(options).map_err(connection_failure);
+    let client = connect(options.clone())?.with_deadline(deadline);
+
+    match diagnosis::deadline::shortened(&client, LOGIN_SHARE).authenticate().await {
+        Ok(()) => Ok((client, None)),
+        Err(error) if is_unavailable(&error) => {
+            let anonymous = connect(Options { user: None, ..options })?;
+            Ok((anonymous.with_deadline(deadline), Some(reason(&error))))
+        }
+        Err(error) => Err(connection_failure(error)),
+    }
 }
 
 /// Returns why a member with this status is no healthy voter with intact data.

@@ -94,6 +94,12 @@ pub struct Running {
     /// The terms of the entries that it has in memory, each with its first index among them.
     #[serde(default)]
     pub terms: Vec<(u64, u64)>,
+    /// The size of its database.
+    #[serde(default)]
+    pub size_bytes: u64,
+    /// Its `--quota-backend-bytes`. `None` without a quota, and up to release 0.2.0.
+    #[serde(default)]
+    pub quota_bytes: Option<u64>,
 }
 
 impl Running {

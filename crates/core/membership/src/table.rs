@@ -3,7 +3,7 @@
 //! | the leader sees | it does |
 //! |---|---|
 //! | a dispute, a voter without the flag, or no majority of the voters with its own list | nothing |
-//! | a listed learner that has caught up | promotes it |
+//! | a listed learner that has caught up | promotes it, unless its quota is too small |
 //! | a member that has answered "empty" for [`HOLD_MS`], and has no connection | removes it, so that it is added anew |
 //! | a member that has asked to be replaced for [`HOLD_MS`], while sound voters are a quorum | the same |
 //! | a member that the list of all who stay has omitted for [`HOLD_MS`] | removes it, once all who stay are voters |
@@ -228,6 +228,7 @@ fn remove(view: &View, member: &Member, removal: Removal) -> Result<Step, Cause>
 fn promote(view: &View, learner: &Member) -> Result<Step, Cause> {
     match view.running(learner) {
         Some(running) if running.data != Data::Sound => Err(Cause::Damaged),
+        Some(running) if view.has_small_quota(running) => Err(Cause::SmallQuota),
         // A voter that had not published its name could lose its data, and come back under the same id.
         Some(running) if learner.is_started() && checks::has_caught_up(running.applied, view.commit) => {
             Ok(Step::Promote(learner.id))

@@ -124,6 +124,10 @@ fn table_acts_only_on_evidence() {
     let three = || view(&[1, 2, 3], &[1, 2, 3]);
     let silent = || Err(Cause::Silent(String::new()));
     let stale = |report: &mut Report| report.list = Some(list(&[7]).to_string());
+    let with_quotas = |leader, learner, size| {
+        let view = three().learner(3).with_running(1, |running| running.quota_bytes = leader);
+        view.with_running(3, |running| (running.quota_bytes, running.size_bytes) = (learner, size))
+    };
     let rows = [
         (three(), Ok((0, Step::Rest))),
         (view(&[1], &[1, 2, 3]), Ok((0, Step::Add(list(&[2]).entries()[0].clone())))),
@@ -132,6 +136,11 @@ fn table_acts_only_on_evidence() {
         (view(&[1, 2], &[1, 2, 3]).learner(2).silent(2), silent()),
         (three().learner(3), Ok((0, Step::Promote(3)))),
         (three().learner(3).with_running(3, |running| running.applied = 1), Err(Cause::CatchingUp)),
+        (with_quotas(Some(9000), Some(1000), 800), Err(Cause::SmallQuota)),
+        (with_quotas(None, Some(1000), 5000), Err(Cause::SmallQuota)),
+        (with_quotas(Some(9000), Some(1000), 799), Ok((0, Step::Promote(3)))),
+        (with_quotas(Some(1000), Some(1000), 5000), Ok((0, Step::Promote(3)))),
+        (with_quotas(Some(1000), None, 5000), Ok((0, Step::Promote(3)))),
         (three().wiped(3), Ok((30, Step::Remove(3, Removal::Empty)))),
         (three().unusable(3, Some(3)), Ok((30, Step::Remove(3, Removal::Unusable)))),
         (three().unusable(3, Some(4)), Err(Cause::Replaceable)),

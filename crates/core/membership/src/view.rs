@@ -7,6 +7,9 @@ use store::Member;
 use crate::checks::Voter;
 use crate::{Answer, Answers, Cause, Data, List, Listed, Running, State};
 
+/// From this share of its quota, a database has too little room to grow.
+const QUOTA_FULL_PERCENT: u64 = 80;
+
 /// All that a running member decides by.
 pub struct View {
     /// The id of this member.
@@ -108,6 +111,17 @@ impl View {
             |report| matches!(report.state, State::Unusable { replace, .. } if replace == Some(member.id)),
         );
         asks && !self.is_connected(member)
+    }
+
+    /// Returns whether the data nearly fills the quota of `learner`, whose alarm would stop all writes once it votes. A
+    /// quota like the leader's makes nothing worse, and a full cluster must be able to replace its members.
+    pub(crate) fn has_small_quota(&self, learner: &Running) -> bool {
+        let Some(quota_bytes) = learner.quota_bytes else { return false };
+        let own = self.members.iter().find(|member| member.id == self.own);
+        let own_quota_bytes = own.and_then(|own| self.running(own)?.quota_bytes);
+
+        let is_smaller = own_quota_bytes.is_none_or(|own_bytes| quota_bytes < own_bytes);
+        is_smaller && learner.size_bytes >= quota_bytes / 100 * QUOTA_FULL_PERCENT
     }
 
     pub(crate) fn voter(&self, member: &Member) -> Voter {

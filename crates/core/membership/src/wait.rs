@@ -27,6 +27,7 @@ pub enum Cause {
     Damaged,
     Disconnected,
     CatchingUp,
+    SmallQuota,
     Empty,
     Omitted,
     OftenReplaced,
@@ -74,6 +75,10 @@ impl Cause {
             Cause::Damaged => "has a damaged database; its log says how that is repaired",
             Cause::Disconnected => "is not connected to the leader; if this lasts, see its log",
             Cause::CatchingUp => "is catching up, and is promoted after that",
+            Cause::SmallQuota => {
+                "is not promoted, because its quota is too small for the data; give it the --quota-backend-bytes of the \
+                 others, and restart it"
+            }
             Cause::Empty => "has no data, and is replaced if it stays so for 30 s",
             Cause::Omitted => {
                 "is not listed, and is removed when the others have reported that list for 30 s"
@@ -96,7 +101,7 @@ impl Cause {
             Cause::BetterSurvivor => "has the best copy, and most voters have lost their data; see its log",
             Cause::Survivor(_) => {
                 "has the best copy, and most voters have lost their data. Mount their volumes if you can. Otherwise stop \
-                 all members and run 'etcdutl recover' for this one, which loses the writes that only the others had"
+                 all members and run 'etcdutl recover' for the member with the best copy, which loses the writes that only the others had"
             }
         }
     }

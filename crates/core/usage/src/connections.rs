@@ -1,10 +1,16 @@
 //! The connections and certificates of a member, as it reports them to root.
 //!
 //! Fields may be added, but not renamed or removed.
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+
 use serde::{Deserialize, Serialize};
 
 /// Limit on the connections in a report.
 pub const CONNECTIONS_MAX: usize = 2000;
+
+/// A failed handshake is recent for this long. It is the longest pause between two attempts of a gRPC client.
+pub const RETRY_PAUSE_MAX_S: u64 = 120;
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -30,6 +36,8 @@ pub struct Port {
     pub own_certificate: Option<Certificate>,
     /// Whether a certificate file is configured, but `own_certificate` is `None`.
     pub has_unusable_certificate: bool,
+    /// Whether the port uses TLS without a revocation list. Releases up to 0.2.0 do not tell.
+    pub lacks_revocation_list: bool,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -42,10 +50,35 @@ pub struct Connection {
     pub certificate: Option<Certificate>,
 }
 
+impl Connection {
+    /// Returns the address without its port.
+    pub fn host(&self) -> String {
+        host(&self.address)
+    }
+
+    /// Names the client by its user and host, as in `app at 10.0.0.9`.
+    pub fn client(&self) -> String {
+        let user = if self.user.is_empty() { "a client" } else { &self.user };
+        format!("{} at {}", user.escape_debug(), self.host())
+    }
+}
+
+fn host(address: &str) -> String {
+    address.parse::<SocketAddr>().map_or_else(|_| address.to_owned(), |address| address.ip().to_string())
+}
+
+/// Returns a connection of each client that is connected to a member in `leaving`, and to none in `staying`.
+pub fn exclusive_clients<'a>(leaving: &[&'a Port], staying: &[&Port]) -> Vec<&'a Connection> {
+    let mut seen = BTreeSet::from_iter(staying.iter().flat_map(|port| &port.open).map(Connection::client));
+    leaving.iter().flat_map(|port| &port.open).filter(|connection| seen.insert(connection.client())).collect()
+}
+
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Certificate {
     pub common_name: String,
+    /// The serial number in lowercase hex. Empty up to release 0.2.0.
+    pub serial: String,
     /// The common name of the CA.
     pub issuer: String,
     /// The authority key identifier in lowercase hex, or empty. It tells CAs of one name apart.
@@ -67,6 +100,17 @@ pub struct FailedHandshakes {
     pub error: String,
     pub count: u64,
     pub last_s_ago: u64,
+}
+
+impl FailedHandshakes {
+    pub fn host(&self) -> String {
+        host(&self.address)
+    }
+
+    /// Returns whether the host may still be trying.
+    pub fn is_recent(&self) -> bool {
+        self.last_s_ago <= RETRY_PAUSE_MAX_S
+    }
 }
 
 /// Why a TLS handshake has failed, as seen by a member.

@@ -59,6 +59,8 @@ pub struct Membership {
 pub struct Raft {
     pub committed_index: u64,
     pub applied_index: u64,
+    /// The last committed entry that the member's own WAL has synced. `None` up to release 0.2.0.
+    pub synced_index: Option<u64>,
     pub lag_entries: u64,
     /// The end of the log, while there is no leader.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -11,6 +11,7 @@ pub mod health;
 mod prefix;
 mod queue;
 mod report;
+pub mod settings;
 mod space;
 mod table;
 mod window;

@@ -25,7 +25,7 @@ const MEMBER_LAYERS: &[&[&str]] = &[
     &["http"],
     &["rpc"],
     &["task"],
-    &["handle", "lifecycle_log", "listeners", "member", "opened", "standby"],
+    &["handle", "health_details", "lifecycle_log", "listeners", "member", "opened", "standby"],
     &["peer"],
     &["audit", "leases", "thread", "trace", "traffic"],
     &["copy", "future_watches", "gate", "quotas", "repetitions", "tokens", "transfers", "waiters"],

@@ -1,37 +1,46 @@
 //! `etcdctl clients`: the open connections and the failed handshakes of all members.
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};
 
 use cli::printable;
+use client::Client;
+use diagnosis::deadline::{ANSWER_SHARE, shortened};
 use diagnosis::error::QueryError;
 use diagnosis::members::Target;
 use futures_util::future::join_all;
 use serde::Serialize;
-use usage::connections::{Connection, FailedHandshakes, Port, Report};
+use usage::connections::{Certificate, Connection, FailedHandshakes, Port, Report};
 
 use crate::call::Call;
 use crate::command::{Command, DEFAULTS};
 use crate::failure::{Failure, code};
-use crate::flag::{Kind, flag};
+use crate::flag::{Flags, Kind, flag};
 use crate::{help, members};
 
 pub static COMMAND: Command = Command {
     usage: "clients",
     group: help::MAINTENANCE,
     about: "List the open connections and the failed handshakes of all members",
-    details: "List the open connections of all members, with user, address, age, and the issuer and expiry of the\n\
-              client's certificate. The digits after an issuer identify its key, and tell CAs of one name apart.\n\
+    details: "List the open connections of all members, with one row for each user and host. It has the age of the oldest\n\
+              connection, the issuers of the client's certificates, and their first expiry. The digits after an issuer\n\
+              identify its key, and tell CAs of one name apart.\n\
               Also lists the TLS handshakes with clients and peers that have failed in the last ten minutes.\n\n\
-              If authentication is enabled, the user needs the role root. Members of Go etcd do not tell.",
-    flags: &[flag(
-        "peers",
-        Kind::Bool,
-        "false",
-        "list the connections of other members instead of those of clients",
-    )],
+              If authentication is enabled, the user needs the role root. Members of Go etcd do not tell.\n\
+              Answers within three seconds; for distant members, set a longer --command-timeout.",
+    flags: &[
+        flag("all", Kind::Bool, "false", "give each connection a row of its own"),
+        flag(
+            "peers",
+            Kind::Bool,
+            "false",
+            "list the connections of other members instead of those of clients",
+        ),
+    ],
     run: Some(|call| Box::pin(clients(call))),
     ..DEFAULTS
 };
 
+const CLIENT_HEADINGS: [&str; 7] = ["USER", "HOST", "CONNECTIONS", "MEMBERS", "AGE", "ISSUER", "EXPIRES"];
 const CONNECTION_HEADINGS: [&str; 6] = ["MEMBER", "USER", "ADDRESS", "AGE", "ISSUER", "EXPIRES"];
 const FAILURE_HEADINGS: [&str; 6] = ["MEMBER", "SIDE", "ADDRESS", "FAILED HANDSHAKES", "LAST", "ERROR"];
 /// Digits of an issuer's key ID in the table.
@@ -53,9 +62,9 @@ async fn clients(mut call: Call) -> Result<(), Failure> {
         return Err(Failure::args("clients command accepts no arguments"));
     }
     let is_json = crate::global::is_json(&call.flags)?;
-    let (client, login_error) = members::connect(&mut call).await?;
-    let (targets, list_error) = diagnosis::members::find(&client).await;
-    let results = join_all(targets.iter().map(ask)).await;
+    let (client, login_error) = members::connect_with_deadline(&mut call).await?;
+    let (targets, list_error) = diagnosis::members::find(&shortened(&client, ANSWER_SHARE)).await;
+    let results = join_all(targets.iter().map(|target| ask(&client, target))).await;
     if results.iter().all(Result::is_err) {
         return Err(failure(&results, login_error));
     }
@@ -75,14 +84,14 @@ async fn clients(mut call: Call) -> Result<(), Failure> {
         println!("{}", printable(&json.to_string()));
         return Ok(());
     }
-    let mut lines = lines(&members, call.flags.is_on("peers"));
+    let mut lines = lines(&members, &call.flags);
     lines.extend(list_error.map(|error| format!("Other members cannot be listed: {error}.")));
     lines.iter().for_each(|line| println!("{}", printable(line)));
     Ok(())
 }
 
-async fn ask(target: &Target) -> Result<Option<Report>, QueryError> {
-    diagnosis::clients::report(target.client.as_ref().map_err(Clone::clone)?).await
+async fn ask(client: &Client, target: &Target) -> Result<Option<Report>, QueryError> {
+    diagnosis::clients::report(&target.client.clone()?.with_deadline(client.deadline())).await
 }
 
 fn failure(results: &[Result<Option<Report>, QueryError>], login_error: Option<String>) -> Failure {
@@ -100,46 +109,99 @@ fn failure(results: &[Result<Option<Report>, QueryError>], login_error: Option<S
     Failure::new(code::GENERAL, printable(&text))
 }
 
-fn lines(members: &[Member], shows_peers: bool) -> Vec<String> {
-    let (mut open, mut failed, mut notes) = (Vec::new(), Vec::new(), Vec::new());
+fn lines(members: &[Member], flags: &Flags) -> Vec<String> {
+    let mut open = Vec::new();
+    let mut failed = Vec::new();
+    let mut notes = Vec::new();
     for Member { name, error, report, .. } in members {
         notes.extend(error.iter().map(|error| format!("{name} is not shown: {error}.")));
         let Some(Report { clients, peers }) = report else { continue };
 
-        let Port { open: connections, omitted, .. } = if shows_peers { peers } else { clients };
-        let mut rows = Vec::from_iter(connections.iter().map(|connection| connection_row(name, connection)));
-        rows.sort();
-        open.extend(rows);
+        let Port { open: connections, omitted, .. } = if flags.is_on("peers") { peers } else { clients };
+        open.extend(connections.iter().map(|connection| (name.as_str(), connection)));
         notes.extend((*omitted > 0).then(|| format!("{name} has {omitted} more connections.")));
         for (side, port) in [("client", clients), ("peer", peers)] {
             failed.extend(port.failed.iter().map(|failed| failure_row(name, side, failed)));
         }
     }
-
-    let table = |headings: &[&str], rows: Vec<Vec<String>>, otherwise: &str| {
-        // A line break in a name must not begin a row.
-        let rows = Vec::from_iter(rows.iter().map(|row| row.iter().map(|cell| printable(cell)).collect()));
-        if rows.is_empty() { otherwise.to_owned() } else { terminal::table::columns(headings, &rows) }
-    };
-    let mut lines = Vec::new();
-    if members.iter().any(|member| member.report.is_some()) {
-        lines.extend(table(&CONNECTION_HEADINGS, open, "No other connections.").lines().map(String::from));
-        lines.push(String::new());
-        let failed = table(&FAILURE_HEADINGS, failed, "No handshake has failed in the last ten minutes.");
-        lines.extend(failed.lines().map(String::from));
+    if members.iter().all(|member| member.report.is_none()) {
+        return notes;
     }
-    [lines, notes].concat()
+
+    let open = if flags.is_on("all") {
+        table(&CONNECTION_HEADINGS, &connection_rows(&open))
+    } else {
+        table(&CLIENT_HEADINGS, &client_rows(&open))
+    };
+    let open = open.unwrap_or_else(|| "No other connections.".into());
+    let failed = table(&FAILURE_HEADINGS, &failed);
+    let failed = failed.unwrap_or_else(|| "No handshake has failed in the last ten minutes.".into());
+    open.lines().chain([""]).chain(failed.lines()).map(String::from).chain(notes).collect()
 }
 
-fn connection_row(member: &str, connection: &Connection) -> Vec<String> {
-    let Connection { user, address, age_s, certificate } = connection;
-    let (issuer, expiry) = certificate.as_ref().map_or(("-".into(), "-".into()), |certificate| {
-        let key_id = String::from_iter(certificate.issuer_key_id.chars().take(KEY_ID_DIGITS));
-        let end = UNIX_EPOCH.checked_add(Duration::from_secs(certificate.not_after.max(0).unsigned_abs()));
-        (format!("{} {key_id}", certificate.issuer), end.map(crate::print::date).unwrap_or_default())
+fn table(headings: &[&str], rows: &[Vec<String>]) -> Option<String> {
+    // A line break in a name must not begin a row.
+    let rows = Vec::from_iter(rows.iter().map(|row| row.iter().map(|cell| printable(cell)).collect()));
+    (!rows.is_empty()).then(|| terminal::table::columns(headings, &rows))
+}
+
+/// Returns a row for each user and host. `open` has each connection with the name of its member.
+fn client_rows(open: &[(&str, &Connection)]) -> Vec<Vec<String>> {
+    let mut clients: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for &(member, connection) in open {
+        clients.entry((user(connection), connection.host())).or_default().push((member, connection));
+    }
+
+    let rows = clients.into_iter().map(|((user, host), connections)| {
+        let members = BTreeSet::from_iter(connections.iter().map(|(member, _)| *member));
+        let oldest_s = connections.iter().map(|(_, connection)| connection.age_s).max().unwrap_or(0);
+        let certificates = connections.iter().map(|(_, connection)| connection.certificate.as_ref());
+        let issuers = BTreeSet::from_iter(certificates.clone().map(issuer));
+        let first_to_expire = certificates.flatten().min_by_key(|certificate| certificate.not_after);
+        vec![
+            user,
+            host,
+            connections.len().to_string(),
+            Vec::from_iter(members).join(","),
+            age(oldest_s),
+            Vec::from_iter(issuers).join(", "),
+            expiry(first_to_expire),
+        ]
     });
-    let user = if user.is_empty() { "-" } else { user };
-    vec![member.into(), user.into(), address.clone(), age(*age_s), issuer, expiry]
+    rows.collect()
+}
+
+fn connection_rows(open: &[(&str, &Connection)]) -> Vec<Vec<String>> {
+    let mut rows = Vec::from_iter(open.iter().map(|&(member, connection)| {
+        let certificate = connection.certificate.as_ref();
+        let address = connection.address.clone();
+        vec![
+            member.into(),
+            user(connection),
+            address,
+            age(connection.age_s),
+            issuer(certificate),
+            expiry(certificate),
+        ]
+    }));
+    rows.sort();
+    rows
+}
+
+fn user(connection: &Connection) -> String {
+    if connection.user.is_empty() { "-".into() } else { connection.user.clone() }
+}
+
+fn issuer(certificate: Option<&Certificate>) -> String {
+    let Some(certificate) = certificate else { return "-".into() };
+    let key_id = String::from_iter(certificate.issuer_key_id.chars().take(KEY_ID_DIGITS));
+    format!("{} {key_id}", certificate.issuer)
+}
+
+fn expiry(certificate: Option<&Certificate>) -> String {
+    let Some(certificate) = certificate else { return "-".into() };
+    let end = UNIX_EPOCH.checked_add(Duration::from_secs(certificate.not_after.max(0).unsigned_abs()));
+    end.map(crate::print::date).unwrap_or_default()
 }
 
 fn failure_row(member: &str, side: &str, failed: &FailedHandshakes) -> Vec<String> {
@@ -154,5 +216,31 @@ fn age(seconds: u64) -> String {
         120..7200 => format!("{} min", seconds / 60),
         7200..172_800 => format!("{} h", seconds / 3600),
         _ => format!("{} d", seconds / 86_400),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn connections_of_one_user_and_host_share_a_row() {
+        let connection = |user: &str, address: &str, age_s| Connection {
+            user: user.into(),
+            address: address.into(),
+            age_s,
+            certificate: None,
+        };
+        let all = [
+            connection("api", "10.0.0.9:1", 5),
+            connection("api", "10.0.0.9:2", 60),
+            connection("api", "[::1]:3", 7),
+            connection("", "10.0.0.9:4", 8),
+        ];
+        let rows = client_rows(&[("m2", &all[0]), ("m1", &all[1]), ("m1", &all[2]), ("m1", &all[3])]);
+        assert_eq!(
+            Vec::from_iter(rows.iter().map(|row| row[..5].join(" "))),
+            ["- 10.0.0.9 1 m1 8 s", "api 10.0.0.9 2 m1,m2 60 s", "api ::1 1 m1 7 s"]
+        );
     }
 }

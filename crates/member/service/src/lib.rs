@@ -5,6 +5,7 @@
 
 mod audit;
 mod future_watches;
+mod health_details;
 mod http;
 pub mod json;
 mod leases;

@@ -247,10 +247,6 @@ fn check_audit(draft: &mut Draft, problems: &mut Vec<Problem>) {
 
 fn warn(parsed: &mut Parsed) {
     let c = &parsed.draft.config;
-    if c.listen_client_http_urls.is_empty() {
-        parsed.log_lines.push(log::line!(Warn, logger: "",
-            "Running http and grpc server on single port. This is not recommended for production."));
-    }
     if c.features.lease_checkpoint && !c.features.lease_checkpoint_persist {
         parsed.log_lines.push(log::line!(Warn, logger: "",
             "Detected that checkpointing is enabled without persistence. Consider enabling feature gate LeaseCheckpointPersist"));

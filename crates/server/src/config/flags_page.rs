@@ -2,6 +2,8 @@
 
 use std::fmt::Write as _;
 
+use usage::settings::EQUAL_FLAGS;
+
 use super::features::{FeatureGates, without_effect};
 use super::flags::{Group, Status};
 use super::flags_list::FLAGS;
@@ -31,7 +33,9 @@ pub fn flags_markdown() -> String {
                 Status::Ignored => Some("ignored, as in etcd".into()),
                 _ => note(flag),
             };
-            let facts: Vec<String> = [default, key, effect].into_iter().flatten().collect();
+            let must_be_equal = EQUAL_FLAGS.iter().any(|equal| equal.name == flag.name);
+            let equality = must_be_equal.then(|| "the same on all members".into());
+            let facts: Vec<String> = [default, key, effect, equality].into_iter().flatten().collect();
             let facts = if facts.is_empty() { String::new() } else { format!(" ({})", facts.join("; ")) };
             let _ = writeln!(out, "- **`--{}`**{facts}\\\n  {}", flag.name, flag.doc);
         }

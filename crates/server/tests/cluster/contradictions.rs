@@ -60,6 +60,9 @@ fn first_member_with_an_empty_disk_yields_only_while_its_cluster_has_a_leader() 
     let has_conflict =
         || Request::new("GET", "/health").close().send(port, b"").unwrap().text().contains("CONFLICT");
     eventually("the conflict is shown", has_conflict);
+    let status = cluster.ctl_of(&[0], &["status", "--command-timeout=20s"]);
+    let says = format!("CRITICAL: {} says: ", cluster.members[0].name);
+    assert!(String::from_utf8_lossy(&status.out).contains(&says), "{}", String::from_utf8_lossy(&status.out));
     let metrics = Request::new("GET", "/metrics").close().send(port, b"").unwrap().text();
     assert!(metrics.contains("balsa_data_contradicted 1"));
     cluster.kill(2);

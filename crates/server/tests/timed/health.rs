@@ -52,6 +52,47 @@ fn follower_with_a_stalled_disk_shows_the_hanging_sync_and_its_lag() {
 
 #[test]
 #[ignore = "external: root"]
+fn idle_follower_with_a_hung_disk_may_stop_but_no_other_member() {
+    let _alone = cluster::timers::alone();
+    let cluster = start_freezable(3);
+    let ok_to_stop = |at: usize| cluster.ctl_of(&[1], &["member", "ok-to-stop", &cluster.members[at].name]);
+    cluster.move_leader(1);
+    eventually("a healthy cluster agrees", || ok_to_stop(1).code == Some(0));
+
+    cluster.disk().freeze();
+    let refusal = ok_to_stop(1);
+    assert_eq!(refusal.code, Some(1), "{}", String::from_utf8_lossy(&refusal.out));
+    eventually("the sick member may stop", || ok_to_stop(0).code == Some(0));
+
+    cluster.disk().thaw();
+    eventually("the fault is over", || ok_to_stop(1).code == Some(0));
+    assert!(cluster.ctl(1, &["get", "key", "-w", "fields"]).contains("\"Revision\" : 1\n"));
+}
+
+#[test]
+#[ignore = "slow: runs alone"]
+fn silent_members_do_not_hide_the_one_that_answers() {
+    let _alone = cluster::timers::alone();
+    let binary = balsa();
+    let mut cluster = Cluster::unstarted(&[binary.as_path(); 3], &[]);
+    (0..3).for_each(|at| cluster.spawn(at));
+    (0..3).for_each(|at| cluster.wait(at));
+    (0..2).for_each(|at| cluster.signal(at, "STOP"));
+
+    for endpoints in [&[0, 1, 2][..], &[2]] {
+        let json = |command| -> Value {
+            serde_json::from_slice(&cluster.ctl_of(endpoints, &[command, "-w", "json"]).out).unwrap()
+        };
+        let (status, clients) = (json("status"), json("clients"));
+        assert_eq!(status["members"][0]["error"], "timeout", "{status}");
+        assert_eq!(status["members"][2]["release"], concat!("Balsa ", env!("CARGO_PKG_VERSION")), "{status}");
+        assert!(clients["members"][1]["error"] == "timeout" && clients["members"][2]["clients"].is_object());
+    }
+    (0..2).for_each(|at| cluster.signal(at, "CONT"));
+}
+
+#[test]
+#[ignore = "external: root"]
 fn single_member_with_a_stalled_disk_shows_the_hanging_sync() {
     let _alone = cluster::timers::alone();
     let cluster = start_freezable(1);

@@ -1,41 +1,35 @@
 //! Collects status, metrics, latencies and hashes of all members.
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
-use client::{Client, Error, ErrorKind};
+use client::Client;
 use futures_util::future::join_all;
-use proto::etcdserverpb::MemberListRequest;
-use proto::etcdserverpb::{
-    DeleteRangeRequest, HashKvRequest, HashKvResponse, Member, PutRequest, StatusRequest, StatusResponse,
-};
+use proto::etcdserverpb::{HashKvRequest, HashKvResponse, Member, StatusResponse};
 use serde::Deserialize;
 use serde_json::Value;
-use usage::health;
+use usage::{connections, health};
 
-use crate::balancer;
 use crate::error::QueryError;
-use crate::members::{self, Target, reason};
+use crate::members::{self, Pending, Target, reason};
 use crate::metrics::Metrics;
-use crate::secrets;
+pub use crate::query::read;
 use crate::survey::{self, Survey};
 use crate::switch::{self, Compatibility};
-use crate::top::{self, Top};
+use crate::top::Top;
+use crate::{deadline, query};
 
 /// Time to hash the data of a member, unless `--command-timeout` is set.
 pub const HASH_TIMEOUT: Duration = Duration::from_secs(60);
-/// Number of reads, and of writes, that measure the latency of a member.
-const PROBES: usize = 10;
-/// Metric of Balsa: seconds until the first certificate in a file expires.
-const CERTIFICATE_EXPIRY: &str = "etcd_tls_certificate_expiry_seconds";
 /// Attempts to hash the data of all members between two compactions.
 const HASH_ATTEMPTS: usize = 3;
 const PAUSE_AFTER_COMPACTION: Duration = Duration::from_secs(1);
-/// Time in which members notice that the process of a peer has ended.
-const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(500);
 
+#[derive(Default)]
 pub struct Options {
     pub metrics_urls: Vec<String>,
     pub probes_writes: bool,
+    /// Whether each voter has to sync a new entry. See [`MemberResponses::sync`].
+    pub proves_sync: bool,
     /// `None` if the data is not to be compared.
     pub hash_timeout: Option<Duration>,
 }
@@ -62,6 +56,21 @@ pub struct Report {
 }
 
 impl Report {
+    fn new(time: SystemTime, members: Vec<MemberReport>, list_error: Option<String>) -> Report {
+        Report {
+            time,
+            members,
+            list_error,
+            strays: Vec::new(),
+            survey: Survey::default(),
+            login_error: None,
+            hash_revision: 0,
+            public: None,
+            connection: Vec::new(),
+            compatibility: Compatibility::default(),
+        }
+    }
+
     /// Returns the load of the members that have reported it.
     pub fn top(&self) -> Top {
         let responses = self.members.iter().flat_map(|member| &member.responses);
@@ -153,15 +162,17 @@ pub struct MemberResponses {
     /// `None` for learners, which serve no linearizable reads.
     pub reads: Option<Latency>,
     pub writes: Option<Latency>,
+    /// Whether the member has synced a new entry in time. `None` if it cannot tell, like Go etcd and Balsa 0.2.0.
+    pub sync: Option<Result<(), String>>,
     pub metrics: Result<Metrics, String>,
     /// The detailed health page of a member of Balsa, otherwise null.
     pub details: Value,
+    /// Whether the request for that page has failed, so that the member may be Balsa although `details` is null.
+    pub is_health_unknown: bool,
     /// `None` for Go etcd, and for users without the role root.
     pub load: Option<usage::Report>,
-    /// The number of client connections. `None` for Go etcd, and for users without the role root.
-    pub connections: Option<usize>,
-    /// `server` and `peer`, if the files of that certificate cannot be used. Known under the same conditions.
-    pub unusable_certificates: Vec<&'static str>,
+    /// Known under the same conditions.
+    pub connections: Option<connections::Report>,
     /// File names and contents.
     pub pages: Vec<(&'static str, String)>,
     /// How far the clock of the member is ahead of the local one, in seconds.
@@ -171,6 +182,25 @@ pub struct MemberResponses {
 }
 
 impl MemberResponses {
+    pub(crate) fn new(metrics: Result<Metrics, String>) -> MemberResponses {
+        MemberResponses {
+            status: StatusResponse::default(),
+            members: Vec::new(),
+            hash: None,
+            reads: None,
+            writes: None,
+            sync: None,
+            metrics,
+            details: Value::Null,
+            is_health_unknown: false,
+            load: None,
+            connections: None,
+            pages: Vec::new(),
+            clock_ahead_s: None,
+            certificates: Vec::new(),
+        }
+    }
+
     /// Returns whether this member is connected to `peer`, or `None` without metrics.
     pub(crate) fn is_connected_to(&self, peer: &MemberReport) -> Option<bool> {
         let id = golang::hex(peer.member.id);
@@ -182,6 +212,7 @@ impl MemberResponses {
     pub fn release(&self) -> String {
         match self.health().release {
             release if !release.is_empty() => format!("Balsa {release}"),
+            _ if self.is_health_unknown => "unknown".into(),
             _ if !self.details.is_null() || self.load.is_some() => "Balsa up to 0.1.7".into(),
             _ if self.connections.is_some() => "Balsa".into(),
             _ => format!("etcd {}", self.status.version),
@@ -209,256 +240,120 @@ impl Latency {
     }
 }
 
+/// Queries all members, and then surveys what does not respond. Ends by the deadline of `client`, if it has one.
 pub async fn collect(client: &Client, options: &Options, login_error: Option<String>) -> Report {
-    let (targets, list_error) = members::find(client).await;
-    if list_error.is_none() && targets.iter().any(|target| target.client.is_err()) {
-        tokio::time::sleep(PAUSE_AFTER_FAILURE).await;
-    }
-    let mut report = collect_from(client, (targets.clone(), list_error), options).await;
-    let (strays, survey) =
-        tokio::join!(members::strays(client, &targets), survey::run(client, &report, &options.metrics_urls));
+    let (targets, mut report) = query_all(client, options).await;
+    let (strays, survey, mut compatibility, public) = tokio::join!(
+        members::strays(client, &targets),
+        survey::run(client, &report, &options.metrics_urls),
+        switch::collect(client, &report),
+        collect_public(client, &report),
+    );
+
     report.discard_other_clusters();
-    let compatibility = switch::collect(client, &report).await;
-    Report {
-        strays,
-        survey,
-        login_error,
-        compatibility,
-        public: collect_public(client, &report).await.map(Box::new),
-        ..report
-    }
+    let responding = Vec::from_iter(report.members.iter().filter(|member| member.responses.is_ok()));
+    compatibility.members.retain(|release| responding.iter().any(|member| member.name == release.name));
+    Report { strays, survey, login_error, compatibility, public: public.map(Box::new), ..report }
 }
 
-async fn collect_public(client: &Client, report: &Report) -> Option<Report> {
-    let id = |hex: &str| u64::from_str_radix(hex, 16).ok();
-    let (mut found, mut members) = (BTreeMap::new(), Vec::new());
-    for refusing in report.members.iter().filter(|member| member.is_refused()) {
-        let client = client.for_endpoint(&refusing.endpoint);
-        let details = details(&client, 0).await?;
-        let page = health::Page::deserialize(&details).ok().filter(|page| page.leader_id.is_none())?;
-        for peer in &page.peers {
-            found.entry(id(&peer.member_id)?).or_insert(("", Err(QueryError::from(""))));
+/// Finds and queries all members. Leaves a part of the time until the deadline of `client` for further questions.
+pub async fn query_all(client: &Client, options: &Options) -> (Vec<Target>, Report) {
+    let client = deadline::shortened(client, deadline::ANSWER_SHARE);
+    let pause = tokio::time::sleep(members::PATIENCE);
+    let (searches, list_error) = members::search(&client, &[]).await;
+    if list_error.is_none() {
+        // In this time, the members notice that the process of a peer has ended.
+        tokio::select! {
+            true = are_all_reached(&searches) => {}
+            () = pause => {}
         }
-        let metrics = client
-            .http_get("/metrics")
-            .await
-            .map(|page| Metrics::parse(page.body()))
-            .map_err(|error| error.to_string());
-        let id = id(&page.member_id)?;
-        let (pages, clock_ahead_s) = pages(&client, id).await;
-        let (status, members, hash, reads, writes, load, certificates) = Default::default();
-        let responses = MemberResponses {
-            status,
-            members,
-            hash,
-            reads,
-            writes,
-            metrics,
-            details,
-            load,
-            connections: None,
-            unusable_certificates: Vec::new(),
-            pages,
-            clock_ahead_s,
-            certificates,
-        };
-        found.insert(id, (&refusing.endpoint, Ok(responses)));
     }
-    for (id, (endpoint, responses)) in found {
-        members.push(MemberReport {
-            member: Member { id, ..Member::default() },
-            name: endpoint.into(),
-            endpoint: endpoint.into(),
-            responses,
-        });
+
+    let time = SystemTime::now();
+    let queried = searches.into_iter().map(async |search| {
+        let target = search.await;
+        let member = query_member(&client, &target, options).await;
+        (target, member)
+    });
+    let (targets, members): (Vec<_>, Vec<_>) = join_all(queried).await.into_iter().unzip();
+    let mut report = Report::new(time, members, list_error);
+    if let Some(timeout) = options.hash_timeout {
+        hash(&mut report, &targets, timeout).await;
     }
-    let (list_error, login_error, public, connection) = Default::default();
-    (!members.is_empty()).then_some(Report {
-        members,
-        list_error,
-        login_error,
-        public,
-        strays: Vec::new(),
-        survey: Survey::default(),
-        connection,
-        compatibility: Compatibility::default(),
-        ..*report
-    })
+    (targets, report)
 }
 
-/// Like [`collect`], with a result of [`members::find`].
+async fn are_all_reached(searches: &[Pending<Target>]) -> bool {
+    join_all(searches.iter().cloned()).await.iter().all(|target| target.client.is_ok())
+}
+
+/// Queries the members that [`members::find`] has found.
 pub async fn collect_from(
     client: &Client,
     (targets, list_error): (Vec<Target>, Option<String>),
     options: &Options,
 ) -> Report {
     let time = SystemTime::now();
-    let pages = members::metrics(client, &targets, &options.metrics_urls).await;
-    let members = targets.iter().zip(pages).map(|(target, page)| async move {
-        let responses = match &target.client {
-            Ok(client) => query_member(client, page, options).await,
-            Err(error) => Err(error.clone()),
-        };
-        MemberReport {
-            member: target.member.clone(),
-            name: target.name(),
-            endpoint: target.endpoint.clone(),
-            responses,
-        }
-    });
-    let members = join_all(members).await;
-    let mut report = Report {
-        time,
-        members,
-        list_error,
-        login_error: None,
-        hash_revision: 0,
-        strays: Vec::new(),
-        survey: Survey::default(),
-        public: None,
-        connection: Vec::new(),
-        compatibility: Compatibility::default(),
-    };
+    let members = join_all(targets.iter().map(|target| query_member(client, target, options))).await;
+    let mut report = Report::new(time, members, list_error);
     if let Some(timeout) = options.hash_timeout {
         hash(&mut report, &targets, timeout).await;
     }
     report
 }
 
-async fn query_member(
-    client: &Client,
-    page: Result<String, String>,
-    Options { probes_writes, metrics_urls, .. }: &Options,
-) -> Result<MemberResponses, QueryError> {
-    let status = client.status(StatusRequest {}).await?;
-    let id = status.header.unwrap_or_default().member_id;
-    let listed = client.member_list(MemberListRequest { linearizable: false });
-    // Learners refuse the call.
-    let members = if status.is_learner { Vec::new() } else { listed.await.unwrap_or_default().members };
-    // Requested before the probes, so that it does not include them.
-    let (load, connections) = tokio::join!(top::report(client), crate::clients::report(client));
-    let (load, connections) = (load.ok().flatten(), connections.ok().flatten());
-    let ((mut pages, clock_ahead_s), reads) = tokio::join!(pages(client, id), async {
-        if status.is_learner { None } else { Some(probe(|| read(client)).await) }
-    });
-    let metrics = page.as_ref().map(|page| Metrics::parse(page)).map_err(Clone::clone);
-    pages.push(("metrics.txt", page.unwrap_or_else(|error| format!("no response: {error}\n"))));
-    let writes = if *probes_writes && !status.is_learner { Some(probe_writes(client).await) } else { None };
-    let certificates = certificates(client, metrics.as_ref().ok()).await;
-    // Requested last, so that it includes the syncs of the probes.
-    let details = match details(client, id).await {
-        None => details_at(client, id, metrics_urls).await,
-        found => found,
-    };
-    pages.extend(details.as_ref().map(|details| ("health-details.json", format!("{details:#}\n"))));
-    let details = details.unwrap_or_default();
-    Ok(MemberResponses {
-        members,
-        status,
-        hash: None,
-        reads,
-        writes,
-        metrics,
-        details,
-        load,
-        unusable_certificates: connections.iter().flat_map(crate::clients::unusable_certificates).collect(),
-        connections: connections.map(|report| report.clients.open.len() + report.clients.omitted),
-        pages,
-        clock_ahead_s,
-        certificates,
-    })
+async fn query_member(client: &Client, target: &Target, options: &Options) -> MemberReport {
+    MemberReport {
+        member: target.member.clone(),
+        name: target.name(),
+        endpoint: target.endpoint.clone(),
+        responses: Box::pin(query::member(client, target, options)).await,
+    }
 }
 
-/// Returns the detailed health page, which Go etcd lacks. The request needs no quorum.
-async fn details(client: &Client, id: u64) -> Option<Value> {
-    let response = balancer::page(client, id, "/health?detailed=true&serializable=true").await.ok()?;
-    serde_json::from_str::<Value>(response.body()).ok().filter(|page| page.get("syncs").is_some())
+async fn collect_public(client: &Client, report: &Report) -> Option<Report> {
+    let refusing = Vec::from_iter(report.members.iter().filter(|member| member.is_refused()));
+    let answers = join_all(refusing.iter().map(|member| query_public(client, &member.endpoint))).await;
+
+    let mut found = BTreeMap::new();
+    for (member, answer) in refusing.iter().zip(answers) {
+        let (id, responses) = answer?;
+        for peer in &responses.health().peers {
+            found.entry(parse_id(&peer.member_id)?).or_insert(("", Err(QueryError::from(""))));
+        }
+        found.insert(id, (&member.endpoint, Ok(responses)));
+    }
+
+    let members = Vec::from_iter(found.into_iter().map(|(id, (endpoint, responses))| MemberReport {
+        member: Member { id, ..Member::default() },
+        name: endpoint.into(),
+        endpoint: endpoint.into(),
+        responses,
+    }));
+    (!members.is_empty()).then(|| Report::new(report.time, members, None))
 }
 
-/// Looks for the page at `urls`, for a member whose client port serves only gRPC.
-async fn details_at(client: &Client, id: u64, urls: &[String]) -> Option<Value> {
-    let pages = join_all(urls.iter().map(async |url| details(&client.for_endpoint(url), 0).await)).await;
-    pages.into_iter().flatten().find(|page| page["member_id"] == golang::hex(id))
+/// Returns the id and the pages of a Balsa member without a leader.
+async fn query_public(client: &Client, endpoint: &str) -> Option<(u64, MemberResponses)> {
+    let client = client.for_endpoint(endpoint);
+    let details = query::details_over_http(&client, 0).await?;
+    let page = health::Page::deserialize(&details).ok().filter(|page| page.leader_id.is_none())?;
+    let id = parse_id(&page.member_id)?;
+
+    let (metrics, (pages, clock_ahead_s)) =
+        tokio::join!(client.http_get("/metrics"), query::pages(&client, id));
+    let metrics = metrics.map(|page| Metrics::parse(page.body())).map_err(|error| error.to_string());
+    Some((id, MemberResponses { details, pages, clock_ahead_s, ..MemberResponses::new(metrics) }))
+}
+
+fn parse_id(hex: &str) -> Option<u64> {
+    u64::from_str_radix(hex, 16).ok()
 }
 
 /// Returns what a Balsa member knows about its own data.
 pub async fn data_health(client: &Client) -> Option<health::Data> {
-    let page = details(client, 0).await?;
+    let page = query::details_over_http(client, 0).await?;
     health::Data::deserialize(&page["data"]).ok()
-}
-
-/// Balsa reports all its certificate files. Of Go etcd, only the certificates that it presents to clients are known.
-async fn certificates(client: &Client, metrics: Option<&Metrics>) -> Vec<(String, f64)> {
-    let files = metrics.map_or(Vec::new(), |metrics| metrics.by_label(CERTIFICATE_EXPIRY, "file"));
-    if !files.is_empty() {
-        return files.into_iter().map(|(file, left_s)| (file.to_owned(), left_s)).collect();
-    }
-    let end = client.certificate_expiry().await;
-    end.map(|end| ("--cert-file".to_owned(), seconds_between(SystemTime::now(), end))).into_iter().collect()
-}
-
-/// Returns the HTTP pages of a member, and how far its clock is ahead of the local one, in seconds.
-async fn pages(client: &Client, id: u64) -> (Vec<(&'static str, String)>, Option<f64>) {
-    let mut pages = Vec::new();
-    let mut ahead_s = None;
-    for (name, path) in
-        [("variables.json", "/debug/vars"), ("version.json", "/version"), ("health.json", "/health")]
-    {
-        let page = match balancer::page(client, id, path).await {
-            Ok(response) => {
-                let date = response.headers().get("date").and_then(|date| date.to_str().ok());
-                let date = date.and_then(|date| httpdate::parse_http_date(date).ok());
-                ahead_s = ahead_s.or(date.map(|date| seconds_between(SystemTime::now(), date)));
-                let body = response.into_body();
-                if path == "/debug/vars" { secrets::remove(&body) } else { body }
-            }
-            Err(error) => format!("no response: {error}\n"),
-        };
-        pages.push((name, page));
-    }
-    (pages, ahead_s)
-}
-
-fn seconds_between(from: SystemTime, to: SystemTime) -> f64 {
-    match to.duration_since(from) {
-        Ok(ahead) => ahead.as_secs_f64(),
-        Err(behind) => -behind.duration().as_secs_f64(),
-    }
-}
-
-/// Sends a request [`PROBES`] times, or until it fails.
-async fn probe<F: Future<Output = Result<(), Error>>>(request: impl Fn() -> F) -> Latency {
-    let mut latency = Latency::default();
-    while latency.took.len() < PROBES && latency.error.is_none() {
-        let start = Instant::now();
-        match request().await {
-            Ok(()) => latency.took.push(start.elapsed()),
-            Err(error) => latency.error = Some(reason(&error)),
-        }
-    }
-    latency
-}
-
-/// Sends a linearizable read, for which the user needs no permission.
-pub async fn read(client: &Client) -> Result<(), Error> {
-    match client.range(client::range::key("health")).await {
-        // These errors also prove that a quorum has responded.
-        Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(()),
-        // Other errors of the kind `Unauthenticated` can come from the login, before any read.
-        Err(Error::Server(status)) if status.message() == "etcdserver: user name is empty" => Ok(()),
-        result => result.map(drop),
-    }
-}
-
-async fn probe_writes(client: &Client) -> Latency {
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    let key = format!("etcdctl-diagnostic/{}-{}", std::process::id(), now.as_nanos());
-    let put = || PutRequest { key: key.clone().into(), ..PutRequest::default() };
-    let latency = probe(|| async { client.put(put()).await.map(drop) }).await;
-    // Best effort. If the cluster rejects writes, `latency` already has the error.
-    let _ =
-        client.delete_range(DeleteRangeRequest { key: key.into(), ..DeleteRangeRequest::default() }).await;
-    latency
 }
 
 /// Hashes the data of all members up to a revision that all of them have. Members can only be compared if they have

@@ -19,9 +19,9 @@ mod permissions;
 mod presence;
 mod remedy;
 mod restarts;
-mod retention;
 mod root_password;
 mod service;
+mod settings;
 mod shares;
 mod space;
 mod speed;
@@ -32,6 +32,7 @@ mod watchers;
 
 pub use self::backup::BACKUP_LAG_MAX_S;
 pub use self::damage::{DAMAGED, DISPUTED, compact_revisions};
+pub use self::faults::link_faults;
 pub use self::remedy::SETTLE_DISPUTE;
 pub use self::space::quota_share;
 use crate::collect::{MemberReport, MemberResponses, Report};
@@ -92,7 +93,7 @@ pub fn find(report: &Report) -> Vec<Finding> {
         free_space::small_volumes,
         space::quota,
         space::early_compactions,
-        retention::find,
+        settings::find,
         shares::full_prefixes,
         shares::dominance,
         disk::slow_syncs,

@@ -1,14 +1,19 @@
 //! The members of a cluster, each with a client of its own.
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
+use std::time::Duration;
 
 use client::{Client, Error};
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, Shared, join_all, select_ok};
+use futures_util::{FutureExt, StreamExt};
 use proto::etcdserverpb::{AlarmMember, AlarmType, Member, MemberListRequest, StatusRequest, StatusResponse};
 
-use crate::balancer;
 use crate::error::QueryError;
 use crate::metrics::Metrics;
+use crate::{balancer, deadline};
 
+/// Time after which a command with a deadline goes on beside the members that have not answered yet.
+pub(crate) const PATIENCE: Duration = Duration::from_millis(500);
 const OPEN_ATTEMPTS: usize = 3;
 
 /// A member and how to reach it.
@@ -112,50 +117,117 @@ pub async fn find(client: &Client) -> (Vec<Target>, Option<String>) {
 
 /// Like [`find`], but also asks the `known` members that have responded, because the endpoints of `client` may be down.
 pub(crate) async fn find_again(client: &Client, known: &[Target]) -> (Vec<Target>, Option<String>) {
+    let (searches, list_error) = search(client, known).await;
+    let mut targets = join_all(searches).await;
+
+    // A member that has answered at a balancer's address may not do so on the next connection.
+    let balancers = targets.iter().map(|target| &target.balancers).find(|found| !found.is_empty());
+    let balancers = balancers.cloned().unwrap_or_default();
+    targets.iter_mut().for_each(|target| target.balancers.clone_from(&balancers));
+    (targets, list_error)
+}
+
+/// Work that several members may wait for.
+pub(crate) type Pending<T> = Shared<BoxFuture<'static, T>>;
+
+/// An endpoint from the flags.
+#[derive(Clone)]
+struct Given {
+    endpoint: String,
+    answer: Pending<Result<Answer, QueryError>>,
+}
+
+#[derive(Clone)]
+struct Answer {
+    id: u64,
+    client: Client,
+    members: Result<Vec<Member>, String>,
+}
+
+impl Given {
+    /// Returns the answer, if it has already arrived.
+    fn arrived(&self) -> Option<&Answer> {
+        self.answer.peek()?.as_ref().ok()
+    }
+}
+
+/// Like [`find_again`], but each member is reached by a future of its own, so that a silent one delays no other.
+pub(crate) async fn search(client: &Client, known: &[Target]) -> (Vec<Pending<Target>>, Option<String>) {
     let others = known.iter().filter(|target| target.client.is_ok()).map(|target| &target.endpoint);
     let others = BTreeSet::from_iter(others.filter(|endpoint| !client.endpoints().contains(endpoint)));
-    let given = client.endpoints().iter().chain(others).map(|endpoint| open(client, endpoint));
-    let given = join_all(given).await;
-    let (mut list_error, mut listed) = ("no endpoint responds".to_owned(), None::<(&Client, Vec<Member>)>);
-    for (_, client) in given.iter().filter_map(|(_, connected)| connected.as_ref().ok()) {
-        // Without a leader, a linearizable list is not available.
-        match client.member_list(MemberListRequest { linearizable: false }).await {
-            // A member that has lost the others must not hide them.
-            Ok(list) if listed.as_ref().is_none_or(|(_, known)| known.len() < list.members.len()) => {
-                listed = Some((client, list.members))
-            }
-            Ok(_) => {}
-            Err(error) => list_error = reason(&error),
+    let given = Vec::from_iter(client.endpoints().iter().chain(others).map(|endpoint| Given {
+        endpoint: endpoint.clone(),
+        answer: open(client.clone(), endpoint.clone()).boxed().shared(),
+    }));
+    wait_for_lists(client, &given).await;
+
+    match choose_list(&given) {
+        Ok(mut members) => {
+            members.sort_by(|left, right| left.name.cmp(&right.name));
+            let balancers = find_balancers(client.clone(), given.clone()).boxed().shared();
+            let reach =
+                |member| reach(client.clone(), member, given.clone(), balancers.clone()).boxed().shared();
+            (members.into_iter().map(reach).collect(), None)
         }
-        let is_listed = |(id, _): &(u64, Client)| {
-            listed.iter().flat_map(|(_, members)| members).any(|member| member.id == *id)
-        };
-        if given.iter().flat_map(|(_, connected)| connected).all(is_listed) {
+        Err(error) => {
+            (given.into_iter().map(|given| unlisted(given).boxed().shared()).collect(), Some(error))
+        }
+    }
+}
+
+/// Waits for all endpoints. With a deadline, one list suffices after a while.
+async fn wait_for_lists(client: &Client, given: &[Given]) {
+    let all = join_all(given.iter().map(|given| given.answer.clone()));
+    let Some(time_left) = deadline::time_left(client) else { return drop(all.await) };
+
+    let lists = given.iter().map(|given| given.answer.clone().map(|answer| answer.ok()?.members.ok()));
+    let first_list = select_ok(lists.map(|list| list.map(|list| list.ok_or(()))));
+    let enough = async { tokio::join!(first_list, tokio::time::sleep(PATIENCE.max(time_left / 4))) };
+    tokio::select! {
+        biased;
+        _ = all => {}
+        _ = enough => {}
+    }
+}
+
+/// Returns the first list that has all members that answer, or else the longest. A member that has lost the others must not
+/// hide them.
+fn choose_list(given: &[Given]) -> Result<Vec<Member>, String> {
+    let answers = Vec::from_iter(given.iter().filter_map(Given::arrived));
+    let mut chosen: Option<&Vec<Member>> = None;
+    let mut list_error = "no endpoint responds";
+    for answer in &answers {
+        match &answer.members {
+            Ok(list) if chosen.is_none_or(|chosen| chosen.len() < list.len()) => chosen = Some(list),
+            Ok(_) => {}
+            Err(error) => list_error = error,
+        }
+
+        let is_listed = |answer: &&Answer| chosen.into_iter().flatten().any(|member| member.id == answer.id);
+        if answers.iter().all(is_listed) {
             break;
         }
     }
-    if let Some((client, members)) = listed {
-        return (targets(client, members, &given).await, None);
+    chosen.cloned().ok_or_else(|| list_error.to_owned())
+}
+
+async fn unlisted(Given { endpoint, answer }: Given) -> Target {
+    let answer = answer.await;
+    let id = answer.as_ref().map_or(0, |answer| answer.id);
+    Target {
+        member: Member { id, client_ur_ls: vec![endpoint.clone()], ..Member::default() },
+        endpoints: vec![endpoint.clone()],
+        endpoint,
+        client: answer.map(|answer| answer.client),
+        balancers: Vec::new(),
     }
-    let unlisted = given.into_iter().map(|(endpoint, connected)| {
-        let id = connected.as_ref().map_or(0, |(id, _)| *id);
-        let member = Member { id, client_ur_ls: vec![endpoint.clone()], ..Member::default() };
-        let endpoints = vec![endpoint.clone()];
-        Target {
-            member,
-            endpoint,
-            client: connected.map(|(_, client)| client),
-            endpoints,
-            balancers: Vec::new(),
-        }
-    });
-    (unlisted.collect(), Some(list_error))
 }
 
 /// Returns the endpoints of `client` that lead to none of `targets`, each with the reason if it does not respond.
 pub(crate) async fn strays(client: &Client, targets: &[Target]) -> Vec<(String, Option<String>)> {
     let is_used = |endpoint: &&String| {
-        targets.iter().any(|target| target.client.is_ok() && target.endpoint == **endpoint)
+        let is_settled = |target: &&Target| target.client.as_ref().err().is_none_or(QueryError::is_timeout);
+        targets.iter().filter(is_settled).any(|target| target.endpoint == **endpoint)
     };
     let check = async |endpoint: &String| match identify(&client.for_endpoint(endpoint)).await {
         Ok(id) => targets.iter().all(|target| target.member.id != id).then(|| (endpoint.clone(), None)),
@@ -171,82 +243,137 @@ pub(crate) async fn strays(client: &Client, targets: &[Target]) -> Vec<(String, 
         .collect()
 }
 
-/// An endpoint from the flags, with the id of its member.
-type ConfiguredEndpoint = (String, Result<(u64, Client), QueryError>);
-
-async fn open(client: &Client, endpoint: &str) -> ConfiguredEndpoint {
+async fn open(client: Client, endpoint: String) -> Result<Answer, QueryError> {
     let mut attempts = 1;
-    loop {
-        let client = client.for_endpoint(endpoint);
-        match identify(&client).await {
+    let (client, status) = loop {
+        let client = client.for_endpoint(&endpoint);
+        match first_status(&client).await {
             // A balancer may have chosen a member that is down.
             Err(error) if !error.is_response() && !error.is_timeout() && attempts < OPEN_ATTEMPTS => {
                 attempts += 1
             }
-            result => return (endpoint.to_owned(), result.map(|id| (id, client))),
+            status => break (client, status?),
         }
-    }
+    };
+
+    let members = if status.is_learner {
+        Err("a learner does not list them".to_owned())
+    } else {
+        // Without a leader, a linearizable list is not available.
+        let list = client.member_list(MemberListRequest { linearizable: false }).await;
+        list.map(|list| list.members).map_err(|error| reason(&error))
+    };
+    Ok(Answer { id: status.header.unwrap_or_default().member_id, client, members })
 }
 
-async fn targets(client: &Client, mut members: Vec<Member>, given: &[ConfiguredEndpoint]) -> Vec<Target> {
-    members.sort_by(|left, right| left.name.cmp(&right.name));
-    let connected =
-        || given.iter().filter_map(|(endpoint, connected)| Some((endpoint, connected.as_ref().ok()?)));
-    let targets = members.into_iter().map(|member| async move {
-        // Advertised URLs may not be reachable from here, for example behind a forwarded port.
-        let own = || connected().filter(|(_, (id, _))| *id == member.id);
-        let endpoints =
-            Vec::from_iter(own().map(|(endpoint, _)| endpoint).chain(&member.client_ur_ls).cloned());
-        let endpoint = endpoints.first().cloned().unwrap_or_default();
-        // Another connection could lead to another member.
-        let kept = own().next().map(|(_, (_, client))| client.clone()).ok_or("".into());
-        let mut target = Target { member, endpoint, client: kept, endpoints, balancers: Vec::new() };
-        if target.client.is_err() {
-            target.connect(client).await;
-        }
-        target
-    });
-    let mut targets = join_all(targets).await;
-
-    if targets.iter().any(|target| target.client.is_err()) {
-        let mut balancers = Vec::new();
-        for (endpoint, (id, _)) in connected() {
-            balancers.extend(balancer::is_balanced(client, endpoint, *id).await.then(|| endpoint.clone()));
-        }
-        for target in &mut targets {
-            target.balancers.clone_from(&balancers);
-            target.connect_through_balancer(client).await;
+/// Returns the given endpoints that lead to several members.
+async fn find_balancers(client: Client, given: Vec<Given>) -> Vec<String> {
+    let mut balancers = Vec::new();
+    for given in &given {
+        if let Some(answer) = given.arrived()
+            && balancer::is_balanced(&client, &given.endpoint, answer.id).await
+        {
+            balancers.push(given.endpoint.clone());
         }
     }
-    targets
+    balancers
+}
+
+/// Connects to `member`. Its advertised URLs may not be reachable from here, for example behind a forwarded port.
+async fn reach(client: Client, member: Member, given: Vec<Given>, balancers: Pending<Vec<String>>) -> Target {
+    let unreached = Target {
+        endpoint: member.client_ur_ls.first().cloned().unwrap_or_default(),
+        endpoints: member.client_ur_ls.clone(),
+        member,
+        client: Err("".into()),
+        balancers: Vec::new(),
+    };
+    let at_given = async {
+        let own = given.iter().map(|given| Box::pin(unreached.at_given_endpoint(given)));
+        Ok(select_ok(own).await?.0)
+    };
+    let at_advertised = unreached.clone().connected(&client).boxed().shared();
+    let at_balancer = async {
+        // This takes many connections, so it waits until the member's own URLs fail or seem to hang.
+        if let Ok(target) = tokio::time::timeout(PATIENCE, at_advertised.clone()).await {
+            target.client.err().ok_or(())?;
+        }
+        let mut target = Target { balancers: balancers.await, ..unreached.clone() };
+        target.connect_through_balancer(&client).await;
+        target.if_connected()
+    };
+
+    let attempts =
+        [at_given.boxed(), at_advertised.clone().map(Target::if_connected).boxed(), at_balancer.boxed()];
+    match select_ok(attempts).await {
+        Ok((target, _)) => target,
+        Err(()) => at_advertised.clone().await,
+    }
 }
 
 impl Target {
+    /// Keeps the connection on which the member has answered, because another one could lead to another member.
+    async fn at_given_endpoint(&self, given: &Given) -> Result<Target, ()> {
+        let answer = given.answer.clone().await.ok().filter(|answer| answer.id == self.member.id).ok_or(())?;
+        let mut target =
+            Target { endpoint: given.endpoint.clone(), client: Ok(answer.client), ..self.clone() };
+        target.endpoints.retain(|endpoint| *endpoint != given.endpoint);
+        target.endpoints.insert(0, given.endpoint.clone());
+        Ok(target)
+    }
+
+    async fn connected(mut self, client: &Client) -> Target {
+        self.connect(client).await;
+        self
+    }
+
+    fn if_connected(self) -> Result<Target, ()> {
+        if self.client.is_ok() { Ok(self) } else { Err(()) }
+    }
+
     /// Connects to the first endpoint at which the member responds.
     pub async fn connect(&mut self, client: &Client) {
-        let mut failed = None;
-        for endpoint in self.endpoints.iter().filter(|endpoint| !self.balancers.contains(endpoint)) {
-            let client = client.for_endpoint(endpoint);
-            let error = match identify(&client).await {
-                Ok(id) if id == self.member.id || self.member.id == 0 => {
-                    self.endpoint.clone_from(endpoint);
-                    self.client = Ok(client);
-                    return;
-                }
+        match self.identify_at_own_endpoints(client).await {
+            Ok((endpoint, client)) => {
+                self.endpoint = endpoint;
+                self.client = Ok(client);
+            }
+            Err(error) => {
+                self.client = Err(error);
+                self.connect_through_balancer(client).await;
+            }
+        }
+    }
+
+    /// Returns the endpoint that answers first with its client, or else the error of the first endpoint.
+    async fn identify_at_own_endpoints(&self, client: &Client) -> Result<(String, Client), QueryError> {
+        let own = self.endpoints.iter().filter(|endpoint| !self.balancers.contains(endpoint));
+        let attempts = own.enumerate().map(|(position, endpoint)| {
+            let endpoint = endpoint.clone();
+            let client = client.for_endpoint(&endpoint);
+            async move { (position, identify(&client).await, endpoint, client) }.boxed()
+        });
+        let attempts = Vec::from_iter(attempts);
+
+        let mut errors = BTreeMap::new();
+        let mut results = pin!(nonblocking::net::race(attempts));
+        while let Some((position, result, endpoint, client)) = results.next().await {
+            let error = match result {
+                Ok(id) if id == self.member.id || self.member.id == 0 => return Ok((endpoint, client)),
                 Ok(id) => {
                     format!("member {id:x} responds there; correct --advertise-client-urls").as_str().into()
                 }
                 Err(error) => error,
             };
-            failed.get_or_insert(error);
+            errors.insert(position, error);
         }
+
         let absence = if self.endpoints.is_empty() {
             "it has not started yet"
         } else {
             "only other members respond there"
         };
-        self.client = Err(failed.unwrap_or_else(|| absence.into()));
-        self.connect_through_balancer(client).await;
+        Err(errors.into_values().next().unwrap_or_else(|| absence.into()))
     }
 
     async fn connect_through_balancer(&mut self, client: &Client) {
@@ -273,9 +400,13 @@ impl Target {
 
 /// Returns the id of the member at the first endpoint of `client`.
 pub(crate) async fn identify(client: &Client) -> Result<u64, QueryError> {
+    Ok(first_status(client).await?.header.unwrap_or_default().member_id)
+}
+
+/// A call alone would retry a refused connection until its timeout, and hide the cause.
+async fn first_status(client: &Client) -> Result<StatusResponse, QueryError> {
     client.check_connection().await?;
-    let status = client.status(StatusRequest {}).await?;
-    Ok(status.header.unwrap_or_default().member_id)
+    Ok(client.status(StatusRequest {}).await?)
 }
 
 /// Returns the metrics of each member: from the pages at `urls`, or from the client URLs if there are none.

@@ -14,10 +14,13 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::collect::{MemberReport, Report};
+use crate::deadline;
 use crate::metrics::{Metrics, START_TIME};
 
 /// Limit of each request to a member that does not serve. Go etcd leaves those to its client port unanswered.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The share of the time for the client ports. The rest is for the peer ports.
+const FIRST_STEP_SHARE: f64 = 0.5;
 /// Start of each reason in `/health` of a Balsa member that does not serve yet.
 const WAIT_PREFIX: &str = "this member ";
 
@@ -154,7 +157,8 @@ pub(crate) async fn run(client: &Client, report: &Report, metrics_urls: &[String
             && member.responses.as_ref().is_err_and(|error| error.kind == ErrorKind::Other)
     };
     let taken = missing.iter().filter(is_taken).map(|member| &member.endpoint);
-    let asked = unused.iter().copied().chain(taken).map(|endpoint| ask_client_port(client, endpoint));
+    let hurried = deadline::shortened(client, FIRST_STEP_SHARE);
+    let asked = unused.iter().copied().chain(taken).map(|endpoint| ask_client_port(&hurried, endpoint));
     views.extend(join_all(asked).await.into_iter().flatten());
 
     // A member that has restarted during this command is not a second process.

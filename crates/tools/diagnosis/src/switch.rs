@@ -101,7 +101,7 @@ fn has_unstable_order(permissions: &[Permission]) -> bool {
 }
 
 async fn query_member(client: &Client, member: &MemberReport) -> Option<MemberRelease> {
-    let responses = member.responses.as_ref().ok()?;
+    let responses = member.responses.as_ref().ok().filter(|responses| !responses.is_health_unknown)?;
     let client = client.for_endpoint(&member.endpoint);
     let mut release = Release::parse(&responses.status.version)?;
     let mut v2_api = V2Api::Disabled;

@@ -64,6 +64,7 @@ async fn diagnose(mut call: Call) -> Result<(), Failure> {
     let options = collect::Options {
         metrics_urls: call.flags.list("metrics-url"),
         probes_writes: call.flags.is_on("probe-writes"),
+        proves_sync: false,
         hash_timeout: (!call.flags.is_on("skip-hash")).then(|| own_timeout.unwrap_or(HASH_TIMEOUT)),
     };
     let progress = terminal::progress::spinner("querying all members");

@@ -1,6 +1,8 @@
 //! The state of a cluster as `status` shows it, and as both commands print it with `-w json`.
 //!
 //! Programs read it: fields may be added, but not renamed or removed.
+use std::time::Duration;
+
 use cli::printable;
 use diagnosis::collect::{MemberReport, MemberResponses, Report};
 use diagnosis::findings::Finding;
@@ -13,6 +15,9 @@ pub struct Overview<'a> {
     pub members: Vec<Member>,
     /// `None` if no member reports one.
     pub backup: Option<Backup>,
+    /// Whether no member has told its health, so that there may be a backup.
+    #[serde(skip)]
+    pub is_backup_unknown: bool,
     pub findings: &'a [Finding],
 }
 
@@ -37,6 +42,8 @@ pub struct Member {
 pub struct Backup {
     pub revision: Option<i64>,
     pub time: Option<String>,
+    /// The time up to which all changes are uploaded, if the member that uploads them responds.
+    pub uploaded_time: Option<String>,
     /// The age of the oldest change that is not uploaded, or 0.
     pub lag_seconds: Option<f64>,
 }
@@ -50,14 +57,19 @@ impl<'a> Overview<'a> {
             .max_by_key(|backup| (backup["timeline"].as_u64(), backup["restorable"]["index"].as_u64()));
         // The others learn of an upload later.
         let shipper = backups().find(|backup| backup["is_shipping"] == true);
+        let uploaded = shipper.and_then(|shipper| {
+            report.time.checked_sub(Duration::try_from_secs_f64(shipper["lag_seconds"].as_f64()?).ok()?)
+        });
         let backup = latest.map(|backup| Backup {
+            uploaded_time: uploaded.map(golang::timestamp),
             lag_seconds: shipper.unwrap_or(backup)["lag_seconds"].as_f64(),
             revision: backup["restorable"]["revision"].as_i64(),
             time: backup["restorable"]["time"].as_str().map(String::from),
         });
         let committed = responding().map(|responses| responses.status.raft_index).max().unwrap_or(0);
         let members = report.members.iter().map(|member| Member::new(report, member, committed)).collect();
-        Overview { members, backup, findings }
+        let is_backup_unknown = responding().all(|responses| responses.is_health_unknown);
+        Overview { members, backup, is_backup_unknown, findings }
     }
 
     pub fn json(&self) -> serde_json::Result<String> {
@@ -90,7 +102,7 @@ impl Member {
             lag_entries: Some(committed.saturating_sub(status.raft_applied_index)),
             size_bytes: u64::try_from(status.db_size).ok(),
             quota_bytes: diagnosis::members::quota(status, metrics.as_ref().ok()).map(|bytes| bytes as u64),
-            clients: *connections,
+            clients: connections.as_ref().map(|report| report.clients.open.len() + report.clients.omitted),
             certificate_days_left: certificates
                 .iter()
                 .map(|(_, left_s)| (left_s / 86_400.0).floor() as i64)

@@ -15,7 +15,8 @@ pub static COMMAND: Command = Command {
     group: help::MAINTENANCE,
     about: "Show the members, the backup and any problems",
     details: "Show each member of the cluster that --endpoints belong to, how far the backup can restore, and any problems.\n\
-              Exits with status 1 if a problem is critical.\n\n\
+              Exits with status 1 if a problem is critical. Answers within three seconds; for distant members, set a longer\n\
+              --command-timeout.\n\n\
               LAG          committed entries that the member has not applied\n\
               SIZE         of the database, and its share of the quota\n\
               CLIENTS      open connections; needs the role root if authentication is enabled\n\
@@ -36,13 +37,8 @@ async fn status(mut call: Call) -> Result<(), Failure> {
     }
     let connection = crate::global::repeat(&call.flags);
     let is_json = crate::global::is_json(&call.flags)?;
-    let (client, login_error) = members::connect(&mut call).await?;
-    let client = client.with_timeout(Some(members::sample_timeout(&call.flags)));
-    let options = collect::Options {
-        metrics_urls: call.flags.list("metrics-url"),
-        probes_writes: false,
-        hash_timeout: None,
-    };
+    let (client, login_error) = members::connect_with_deadline(&mut call).await?;
+    let options = collect::Options { metrics_urls: call.flags.list("metrics-url"), ..Default::default() };
 
     let progress = terminal::progress::spinner("querying all members");
     let report = Report { connection, ..collect::collect(&client, &options, login_error).await };
@@ -91,21 +87,35 @@ fn row(member: &Member) -> Vec<String> {
         member.clients.map(|count| count.to_string()),
         certificate,
     ];
-    cells.into_iter().map(|cell| cell.unwrap_or_else(|| "-".into())).collect()
+    let absent = if member.error.is_some() { "unknown" } else { "-" };
+    cells.into_iter().map(|cell| cell.unwrap_or_else(|| absent.into())).collect()
 }
 
 fn backup(overview: &Overview<'_>) -> String {
     match &overview.backup {
-        Some(Backup { revision: Some(revision), time: Some(time), lag_seconds }) => {
+        Some(Backup {
+            revision: Some(revision),
+            time: Some(time),
+            uploaded_time: Some(uploaded),
+            lag_seconds,
+        }) => {
             let reach = match lag_seconds {
-                Some(0.0) => "has all changes".into(),
-                Some(lag) => format!("lacks the last {:.0} s", lag.ceil()),
-                None => "may lack changes".into(),
+                Some(lag) if *lag > 0.0 => format!("lacks the last {:.0} s", lag.ceil()),
+                _ => "has all changes".into(),
             };
-            format!("Backup: {reach}; checked up to revision {revision}, of {time}.")
+            format!(
+                "Backup: can restore to {uploaded}, and {reach}; checked up to revision {revision}, of {time}."
+            )
         }
-        Some(_) => "Backup: nothing can be restored yet.".into(),
-        None if overview.members.iter().all(|member| member.release.is_none()) => "Backup: unknown.".into(),
+        Some(Backup { revision: Some(revision), time: Some(time), .. }) => {
+            format!(
+                "Backup: can restore to {time}, revision {revision}; 'etcdutl backup list' shows if it has more."
+            )
+        }
+        Some(_) => "Backup: unknown, because no member that responds has found it restorable yet; \
+                    'etcdutl backup verify' checks it."
+            .into(),
+        None if overview.is_backup_unknown => "Backup: unknown.".into(),
         None => "Backup: no member reports a continuous backup.".into(),
     }
 }
@@ -122,4 +132,33 @@ fn finding_lines(found: &[Finding]) -> Vec<String> {
         ]);
     }
     lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn line_of_the_backup_says_only_what_is_known() {
+        let line = |revision: Option<i64>, uploaded_time: Option<&str>| {
+            let time = revision.map(|_| "noon".into());
+            let known = Backup {
+                revision,
+                time,
+                uploaded_time: uploaded_time.map(String::from),
+                lag_seconds: Some(2.0),
+            };
+            backup(&Overview {
+                members: Vec::new(),
+                backup: Some(known),
+                is_backup_unknown: false,
+                findings: &[],
+            })
+        };
+        assert!(line(None, None).starts_with("Backup: unknown"));
+        assert!(line(Some(7), None).starts_with("Backup: can restore to noon, revision 7;"));
+        assert!(
+            line(Some(7), Some("one")).starts_with("Backup: can restore to one, and lacks the last 2 s;")
+        );
+    }
 }

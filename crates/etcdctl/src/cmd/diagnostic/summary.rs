@@ -135,6 +135,7 @@ fn checks(report: &Report) -> String {
     let hashes = match hashes {
         _ if compact_revisions(report).len() > 1 => String::new(),
         0 => String::new(),
+        1 => format!(", data up to revision {} (1 member)", report.hash_revision),
         _ => format!(", data up to revision {} ({hashes} members)", report.hash_revision),
     };
     let (available, all) = (responding().count(), report.members.len());

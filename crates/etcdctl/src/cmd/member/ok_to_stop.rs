@@ -1,10 +1,14 @@
 //! `etcdctl member ok-to-stop`: checks that the cluster keeps its quorum without one member.
 use cli::printable;
+use client::Client;
 use diagnosis::collect::{self, MemberReport, MemberResponses, Options, Report};
+use diagnosis::findings::link_faults;
 use diagnosis::members::Target;
+use futures_util::future::select_ok;
 use membership::checks::LAG_ENTRIES_MAX;
 use proto::etcdserverpb::{Member, MemberListRequest, MemberListResponse, StatusResponse};
 use serde_json::json;
+use usage::connections::{Port, exclusive_clients};
 use usage::health::Page;
 
 use super::name;
@@ -22,8 +26,10 @@ const OWN_FAULTS: [&str; 4] = ["SICK", "DAMAGED", "LOST ENTRIES", "CONFLICT"];
 pub static COMMAND: Command = Command {
     usage: "ok-to-stop <name or ID>",
     about: "Check that the cluster keeps its quorum without a member",
-    details: "Succeed only if the other voters that are healthy and up to date are a quorum. A voter that this\n\
-              command cannot reach does not count. The command reserves nothing, so stop one member at a time:\n\n  \
+    details: "Succeed only if the other voters that are healthy and up to date are a quorum. Each has to sync a new entry,\n\
+              which changes no revision, and must report no fault of its disk or of its links to the others. A voter\n\
+              that does not answer within two seconds does not count; for distant members, set a longer\n\
+              --command-timeout. The command reserves nothing, so stop one member at a time:\n\n  \
               until etcdctl member ok-to-stop m2; do sleep 2; done",
     flags: &[members::METRICS_URL],
     run: Some(|call| Box::pin(run(call))),
@@ -31,13 +37,28 @@ pub static COMMAND: Command = Command {
 };
 
 /// A voter other than the member that is to be stopped.
+#[derive(Default)]
 struct Voter {
     id: u64,
     name: String,
     /// Why the voter does not count.
     problem: Option<String>,
+    /// What the voter cannot tell.
+    unchecked: Option<&'static str>,
     /// The peers to which it is connected, if its metrics tell.
     peers: Option<Vec<u64>>,
+    /// The peers to which it reports a faulty link, each with the fault.
+    bad_links: Vec<(u64, String)>,
+}
+
+struct Verdict<'a> {
+    member: &'a Member,
+    others: Vec<Voter>,
+    quorum: usize,
+    /// Why the member must not be stopped.
+    obstacle: Option<String>,
+    /// The clients that the stop would cut off.
+    stranded: Vec<String>,
 }
 
 async fn run(mut call: Call) -> Result<(), Failure> {
@@ -46,24 +67,22 @@ async fn run(mut call: Call) -> Result<(), Failure> {
         return Err(Failure::args("give the name or ID of one member; see `etcdctl member list`"));
     }
     let is_json = global::is_json(&call.flags)?;
-    let (client, login_error) = members::connect(&mut call).await?;
+    let (client, login_error) = members::connect_with_deadline(&mut call).await?;
     if let Some(error) = login_error {
         return Err(unchecked(&format!("the cluster cannot check the password ({error})")));
     }
 
-    let client = client.with_timeout(Some(members::sample_timeout(&call.flags)));
-    let (targets, list_error) = diagnosis::members::find(&client).await;
-    if let Some(error) = list_error {
+    let options =
+        Options { metrics_urls: call.flags.list("metrics-url"), proves_sync: true, ..Options::default() };
+    let (targets, report) = collect::query_all(&client, &options).await;
+    if let Some(error) = &report.list_error {
         let causes = targets
             .iter()
             .filter_map(|target| Some(format!(" ({}: {})", target.endpoint, target.client.as_ref().err()?)));
         return Err(unchecked(&format!("cannot list the members: {error}{}", String::from_iter(causes))));
     }
-    let options =
-        Options { metrics_urls: call.flags.list("metrics-url"), probes_writes: false, hash_timeout: None };
-    let report = collect::collect_from(&client, (targets.clone(), None), &options).await;
 
-    let committed = committed_members(&targets, &report).await;
+    let committed = committed_members(&client, &targets, &report).await;
     let listed = match &committed {
         Some(list) => list.members.clone(),
         None => targets.iter().map(|target| target.member.clone()).collect(),
@@ -77,18 +96,21 @@ async fn run(mut call: Call) -> Result<(), Failure> {
     let voters = listed.iter().filter(|voter| !voter.is_learner);
     let quorum = voters.clone().count() / 2 + 1;
     let others = voters.filter(|voter| voter.id != member.id);
-    let others = Vec::from_iter(others.map(|voter| examine(voter, &report, cluster_id)));
+    let mut others = Vec::from_iter(others.map(|voter| examine(voter, &report, cluster_id)));
+    exclude_bad_links(&mut others);
     let obstacle = match committed {
         Some(_) => obstacle(&others, quorum),
         None => Some("no leader with a quorum responds".to_owned()),
     };
 
+    let verdict =
+        Verdict { member, others, quorum, obstacle, stranded: stranded_clients(member.id, &report) };
     if is_json {
-        print_json(member, &others, quorum, obstacle.as_deref());
+        verdict.print_json();
     } else {
-        print_text(member, &others, quorum, obstacle.is_none());
+        verdict.print_text();
     }
-    let Some(obstacle) = obstacle else { return Ok(()) };
+    let Some(obstacle) = verdict.obstacle else { return Ok(()) };
     let text = format!("{} is not OK to stop: {obstacle}", label(member));
     Err(Failure::new(code::GENERAL, printable(&text)))
 }
@@ -102,26 +124,85 @@ fn label(member: &Member) -> String {
 }
 
 /// Returns the members as a quorum confirms them. The first list may have come from a member that lags.
-async fn committed_members(targets: &[Target], report: &Report) -> Option<MemberListResponse> {
-    for (target, member) in targets.iter().zip(&report.members) {
-        let (Ok(client), Ok(responses)) = (&target.client, &member.responses) else { continue };
-        let serves_reads = responses.reads.as_ref().is_some_and(|reads| reads.error.is_none());
-        if serves_reads && let Ok(list) = client.member_list(MemberListRequest { linearizable: true }).await {
-            return Some(list);
-        }
+async fn committed_members(
+    cluster: &Client,
+    targets: &[Target],
+    report: &Report,
+) -> Option<MemberListResponse> {
+    let lists = Vec::from_iter(targets.iter().zip(&report.members).filter_map(|(target, member)| {
+        member.responses.as_ref().ok()?.reads.as_ref().filter(|reads| reads.error.is_none())?;
+        let client = target.client.clone().ok()?.with_deadline(cluster.deadline());
+        Some(Box::pin(async move { client.member_list(MemberListRequest { linearizable: true }).await }))
+    }));
+    if lists.is_empty() {
+        return None;
     }
-    None
+    select_ok(lists).await.ok().map(|(list, _)| list)
 }
 
 fn examine(member: &Member, report: &Report, cluster_id: Option<u64>) -> Voter {
-    let found = report.members.iter().find(|found| found.member.id == member.id);
-    let responses = found.and_then(|found| found.responses.as_ref().ok());
-    let problem = match found {
-        None => Some("the first endpoint does not know it yet".to_owned()),
-        Some(MemberReport { responses: Err(error), .. }) => Some(format!("no status: {error}")),
-        Some(MemberReport { responses: Ok(responses), .. }) => problem(responses, report, cluster_id),
+    let voter = Voter { id: member.id, name: label(member), ..Voter::default() };
+    let Some(found) = report.members.iter().find(|found| found.member.id == member.id) else {
+        return Voter { problem: Some("the first endpoint does not know it yet".to_owned()), ..voter };
     };
-    Voter { id: member.id, name: label(member), problem, peers: responses.and_then(connected_peers) }
+    let responses = match &found.responses {
+        Ok(responses) => responses,
+        Err(error) => return Voter { problem: Some(format!("no status: {error}")), ..voter },
+    };
+
+    let bad_link =
+        |peer: &MemberReport| Some((peer.member.id, link_faults(report, found, peer).pop()?.problem));
+    let unchecked = match responses.sync {
+        Some(_) => None,
+        None if responses.details.is_null() => Some("its disk and the quality of its links"),
+        None => Some("whether its disk syncs now"),
+    };
+    Voter {
+        problem: problem(responses, report, cluster_id),
+        unchecked,
+        peers: connected_peers(responses),
+        bad_links: report.members.iter().filter_map(bad_link).collect(),
+        ..voter
+    }
+}
+
+/// Stops counting voters until no link between the rest has a fault. The voter with the most faulty links goes first.
+fn exclude_bad_links(voters: &mut [Voter]) {
+    loop {
+        let ready = || voters.iter().enumerate().filter(|(_, voter)| voter.problem.is_none());
+        let problems = ready().map(|(position, voter)| {
+            let problems = Vec::from_iter(ready().filter_map(|(_, peer)| link_problem(voter, peer)));
+            (position, problems)
+        });
+        let Some((worst, mut problems)) = problems.max_by_key(|(_, problems)| problems.len()) else { return };
+        let Some(problem) = problems.pop() else { return };
+        voters[worst].problem = Some(problem);
+    }
+}
+
+fn link_problem(voter: &Voter, peer: &Voter) -> Option<String> {
+    let reported = |from: &Voter, to: &Voter| {
+        from.bad_links.iter().find(|(id, _)| *id == to.id).map(|(_, fault)| fault.clone())
+    };
+    let fault = reported(voter, peer).or_else(|| reported(peer, voter))?;
+    Some(format!("its link to {} has a fault: {fault}", peer.name))
+}
+
+/// Returns the clients that are connected only to the member `id`, and have just failed their handshakes at another.
+fn stranded_clients(id: u64, report: &Report) -> Vec<String> {
+    let mut leaving: Vec<&Port> = Vec::new();
+    let mut staying: Vec<&Port> = Vec::new();
+    for member in &report.members {
+        let ports = if member.member.id == id { &mut leaving } else { &mut staying };
+        ports.extend(
+            member.responses.iter().flat_map(|responses| &responses.connections).map(|all| &all.clients),
+        );
+    }
+
+    let failures = staying.iter().flat_map(|port| &port.failed).filter(|failed| failed.is_recent());
+    let failing_hosts = Vec::from_iter(failures.map(|failed| failed.host()));
+    let exclusive = exclusive_clients(&leaving, &staying).into_iter();
+    exclusive.filter(|client| failing_hosts.contains(&client.host())).map(|client| client.client()).collect()
 }
 
 /// Returns why a voter that responds is not healthy, or not up to date.
@@ -129,6 +210,9 @@ fn problem(responses: &MemberResponses, report: &Report, cluster_id: Option<u64>
     let status = &responses.status;
     if cluster_id.is_some_and(|id| id != status.header.unwrap_or_default().cluster_id) {
         return Some("a member of another cluster responds there".to_owned());
+    }
+    if responses.is_health_unknown {
+        return Some("it does not report its health in time".to_owned());
     }
     let own_problem =
         members::status_problem(status).map(str::to_owned).or_else(|| fault(responses.health()));
@@ -146,8 +230,10 @@ fn problem(responses: &MemberResponses, report: &Report, cluster_id: Option<u64>
     }
 
     // A linearizable read succeeds only when the member has applied all that was committed before.
-    let error = responses.reads.as_ref()?.error.as_ref()?;
-    Some(format!("a linearizable read fails: {error}"))
+    if let Some(error) = responses.reads.as_ref().and_then(|reads| reads.error.as_ref()) {
+        return Some(format!("a linearizable read fails: {error}"));
+    }
+    responses.sync.clone()?.err()
 }
 
 /// Returns what a Balsa member reports against itself. The page of Go etcd is empty.
@@ -157,6 +243,9 @@ fn fault(page: Page) -> Option<String> {
     }
     if OWN_FAULTS.iter().any(|start| page.reason.starts_with(start)) {
         return Some(page.reason);
+    }
+    if let Some(fault) = page.faults.iter().find(|fault| fault.peer_id.is_none()) {
+        return Some(format!("it reports that {}", fault.problem));
     }
     let has_wal_stall = page.syncs.wal.running_ms.is_some_and(|ms| ms > WAL_STALL_MS);
     let has_database_stall = page.syncs.database.running_ms.is_some_and(|ms| ms > DATABASE_STALL_MS);
@@ -202,32 +291,47 @@ fn obstacle(others: &[Voter], quorum: usize) -> Option<String> {
     (!ready.iter().any(can_lead)).then(|| text.to_owned())
 }
 
-fn print_text(member: &Member, others: &[Voter], quorum: usize, is_ok: bool) {
-    for voter in others {
-        let state = voter.problem.as_deref().unwrap_or("healthy and up to date");
-        println!("{}", printable(&format!("{}: {state}", voter.name)));
+impl Verdict<'_> {
+    fn print_text(&self) {
+        let name = label(self.member);
+        let mut lines =
+            Vec::from_iter(self.others.iter().map(|voter| match (&voter.problem, voter.unchecked) {
+                (Some(problem), _) => format!("{}: {problem}", voter.name),
+                (None, None) => format!("{}: healthy and up to date", voter.name),
+                (None, Some(what)) => {
+                    format!("{}: up to date; not checked, because it does not tell: {what}", voter.name)
+                }
+            }));
+        lines.extend(self.stranded.iter().map(|client| {
+            format!(
+                "Warning: {client} is connected only to {name}, and its TLS handshakes with other members fail. The stop \
+                 would cut it off; see 'etcdctl clients'."
+            )
+        }));
+        if self.obstacle.is_none() {
+            let ready = self.others.iter().filter(|voter| voter.problem.is_none()).count();
+            lines
+                .push(format!("{name} is OK to stop. Voters that remain: {ready}. Quorum: {}.", self.quorum));
+        }
+        lines.iter().for_each(|line| println!("{}", printable(line)));
     }
-    if is_ok {
-        let ready = others.iter().filter(|voter| voter.problem.is_none()).count();
-        println!(
-            "{} is OK to stop. Voters that remain: {ready}. Quorum: {quorum}.",
-            printable(&label(member))
-        );
-    }
-}
 
-fn print_json(member: &Member, others: &[Voter], quorum: usize, obstacle: Option<&str>) {
-    let voter =
-        |voter: &Voter| json!({"name": voter.name, "id": golang::hex(voter.id), "problem": voter.problem});
-    let result = json!({
-        "name": label(member),
-        "id": golang::hex(member.id),
-        "ok": obstacle.is_none(),
-        "reason": obstacle,
-        "quorum": quorum,
-        "other_voters": Vec::from_iter(others.iter().map(voter)),
-    });
-    println!("{}", printable(&result.to_string()));
+    fn print_json(&self) {
+        let voter = |voter: &Voter| {
+            let id = golang::hex(voter.id);
+            json!({"name": voter.name, "id": id, "problem": voter.problem, "unchecked": voter.unchecked})
+        };
+        let result = json!({
+            "name": label(self.member),
+            "id": golang::hex(self.member.id),
+            "ok": self.obstacle.is_none(),
+            "reason": self.obstacle,
+            "quorum": self.quorum,
+            "other_voters": Vec::from_iter(self.others.iter().map(voter)),
+            "stranded_clients": self.stranded,
+        });
+        println!("{}", printable(&result.to_string()));
+    }
 }
 
 #[cfg(test)]
@@ -238,7 +342,7 @@ mod tests {
 
     fn voter(id: u64, is_ready: bool, peers: Option<&[u64]>) -> Voter {
         let problem = (!is_ready).then(|| "down".to_owned());
-        Voter { id, name: String::new(), problem, peers: peers.map(<[u64]>::to_vec) }
+        Voter { id, problem, peers: peers.map(<[u64]>::to_vec), ..Voter::default() }
     }
 
     #[test]
@@ -256,16 +360,37 @@ mod tests {
         }
     }
 
+    #[test]
+    fn faulty_link_excludes_one_end_unless_the_other_does_not_count_anyway() {
+        let counted = |down: u64, links: &[(u64, u64)]| {
+            let mut voters = [2, 3, 4, 5].map(|id| Voter {
+                bad_links: links
+                    .iter()
+                    .filter(|(from, _)| *from == id)
+                    .map(|(_, to)| (*to, "cut".into()))
+                    .collect(),
+                ..voter(id, id != down, None)
+            });
+            exclude_bad_links(&mut voters);
+            Vec::from_iter(voters.iter().filter(|voter| voter.problem.is_none()).map(|voter| voter.id))
+        };
+        assert_eq!(counted(0, &[(2, 1), (3, 1)]), [2, 3, 4, 5], "1 is the member that stops");
+        assert_eq!(counted(5, &[(2, 5), (3, 5), (4, 5)]), [2, 3, 4]);
+        assert_eq!(counted(0, &[(3, 2), (4, 2), (5, 2)]), [3, 4, 5]);
+        assert_eq!(counted(5, &[(2, 3)]), [2, 4]);
+    }
+
     fn page(json: serde_json::Value) -> Page {
         serde_json::from_value(json).unwrap()
     }
 
     #[test]
-    fn sick_member_does_not_count_but_a_slow_or_full_one_does() {
+    fn sick_member_or_one_with_a_bad_disk_does_not_count_but_a_full_one_does() {
         for (json, expected) in [
             (json!({}), None),
             (json!({"reason": "ALARM NOSPACE"}), None),
-            (json!({"reason": "DEGRADED", "faults": [{}], "syncs": {"wal": {"running_ms": 50}}}), None),
+            (json!({"faults": [{"peer_id": "a"}], "syncs": {"wal": {"running_ms": 50}}}), None),
+            (json!({"faults": [{"problem": "the disk is slow"}]}), Some("it reports that the disk is slow")),
             (json!({"faults": [{"is_sick": true, "problem": "no link"}]}), Some("it is sick: no link")),
             (json!({"reason": "LOST ENTRIES"}), Some("LOST ENTRIES")),
             (json!({"syncs": {"wal": {"running_ms": 1500}}}), Some("its disk hangs")),

@@ -12,6 +12,11 @@ use crate::status::{self, Status};
 use crate::waiters::RequestResult;
 
 impl Engine {
+    /// Returns the index up to which the WAL has the committed entries durably.
+    pub fn synced_index(&self) -> u64 {
+        self.synced.get().0
+    }
+
     /// Waits until the WAL has the applied entry at `index`. Before that, no file may refer to it.
     pub async fn wait_synced(&self, index: u64) -> Result<(), Status> {
         let synced = async {

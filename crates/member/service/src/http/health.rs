@@ -1,7 +1,5 @@
 //! The health endpoints: `/health`, `/livez`, `/readyz`, and a path for each check.
 
-mod details;
-
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -16,6 +14,7 @@ use proto::etcdserverpb::AlarmType;
 use proto::etcdserverpb::RangeRequest;
 
 use super::{method_not_allowed, text_response, typed_response};
+use crate::health_details::{self, check_data};
 use crate::member::Member;
 
 const TEXT: &str = "text/plain; charset=utf-8";
@@ -124,11 +123,9 @@ async fn health(member: &Arc<Member>, parameters: &Parameters) -> Response<Body>
         return plain;
     }
     // The member serves from memory, which is enough for the plain page.
-    let reason = reason.or_else(|| {
-        Some(format!("DEGRADED: {}", member.stats().disk_fault(member.config().election_ms)?.problem()))
-    });
+    let reason = reason.or_else(|| health_details::degradation(member));
     let status = if reason.is_some() { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK };
-    typed_response(status, "application/json", details::page(member, reason.as_deref()).await)
+    typed_response(status, "application/json", health_details::page(member, reason.as_deref()).await)
 }
 
 async fn unhealthy(member: &Arc<Member>, parameters: &Parameters) -> Option<String> {
@@ -160,13 +157,6 @@ async fn unhealthy(member: &Arc<Member>, parameters: &Parameters) -> Option<Stri
         biased;
         cause = wait_sick(member) => Some(format!("SICK: {}", cause.problem())),
         reason = unreadable(member, parameters) => reason,
-    }
-}
-
-fn check_data(member: &Member) -> Result<(), String> {
-    match member.database().data_status().is_damaged() {
-        true => Err(format!("the data of this member is damaged; {}", member.remedy_for_damage())),
-        false => Ok(()),
     }
 }
 

@@ -5,7 +5,7 @@ use proto::methods::Method;
 
 use super::Handler;
 use super::handlers::{
-    auth, cluster, election, health, keep_alive, kv, lease, lock, maintenance, recipe, top, watch,
+    auth, cluster, election, health, keep_alive, kv, lease, lock, maintenance, recipe, reports, watch,
 };
 use super::shapes::{bidi_stream, server_stream, unary, unary_bytes};
 
@@ -40,7 +40,7 @@ pub(super) fn handler(method: Method) -> Handler {
         Method::ClusterMemberList => |c, m| unary(c, m, cluster::list),
         Method::ClusterMemberPromote => |c, m| unary(c, m, cluster::promote),
         Method::MaintenanceAlarm => |c, m| unary(c, m, maintenance::alarm),
-        Method::MaintenanceStatus => |c, m| unary(c, m, top::status_or_load),
+        Method::MaintenanceStatus => |c, m| unary(c, m, reports::status_or_report),
         Method::MaintenanceDefragment => |c, m| unary(c, m, maintenance::defragment),
         Method::MaintenanceHash => |c, m| unary(c, m, maintenance::hash),
         Method::MaintenanceHashKv => |c, m| unary(c, m, maintenance::hash_kv),

@@ -29,6 +29,7 @@ pub fn report(engine: &Engine, asking: Remote) -> Report {
             trusted_key_ids: tls::key_ids(&files.trusted_ca_file),
             own_certificate: own.as_ref().map(certificate),
             has_unusable_certificate: own.is_none() && !files.cert_file.is_empty(),
+            lacks_revocation_list: files.crl_file.is_empty() && !files.cert_file.is_empty(),
         }
     };
     Report { clients: port(Side::Client), peers: port(Side::Peer) }
@@ -65,6 +66,7 @@ fn describe((client, age): (Client, Duration)) -> Connection {
 fn certificate(certificate: &tls::ClientCertificate) -> Certificate {
     Certificate {
         common_name: cut(&certificate.common_name),
+        serial: cut(&certificate.serial),
         issuer: cut(&certificate.issuer),
         issuer_key_id: cut(&certificate.issuer_key_id),
         not_after: certificate.not_after,

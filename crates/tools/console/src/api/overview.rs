@@ -103,6 +103,7 @@ pub async fn compare(cluster: &Cluster) -> Value {
     let options = Options {
         metrics_urls: cluster.metrics_urls.clone(),
         probes_writes: false,
+        proves_sync: false,
         hash_timeout: Some(HASH_TIMEOUT),
     };
     let mut report = collect::collect(&cluster.client, &options, None).await;

@@ -22,8 +22,7 @@ pub struct Observer {
 impl Observer {
     pub fn new(cluster: &Cluster) -> Observer {
         let client = cluster.client.clone().with_timeout(Some(cluster.sample_timeout));
-        let options =
-            Options { metrics_urls: cluster.metrics_urls.clone(), probes_writes: false, hash_timeout: None };
+        let options = Options { metrics_urls: cluster.metrics_urls.clone(), ..Options::default() };
         let sampler = Sampler::new(client.clone(), cluster.metrics_urls.clone(), false);
         Observer { client, options, sampler, anonymous: None }
     }

@@ -52,6 +52,19 @@ fn is_left_from_restart(report: &Report, member: &MemberReport, peer: &MemberRep
     has_seen_restart(report, member, peer) && peer.responses.as_ref().is_ok_and(is_sound)
 }
 
+/// Returns the faults that `member` reports of its link to `peer`, unless they are left from a restart of that peer.
+pub fn link_faults(report: &Report, member: &MemberReport, peer: &MemberReport) -> Vec<Fault> {
+    let id = golang::hex(peer.member.id);
+    let is_current = |fault: &Fault| match fault.cause.as_str() {
+        // This is a fault of the peer, and not of the link.
+        "lagging_peer" => false,
+        "silent_peer" | "lossy_link" => !is_left_from_restart(report, member, peer),
+        _ => true,
+    };
+    let reported = member.responses.iter().flat_map(faults);
+    reported.filter(|fault| fault.peer_id.as_ref() == Some(&id)).filter(is_current).collect()
+}
+
 /// Returns `None` if another finding explains the fault.
 fn describe(report: &Report, member: &MemberReport, fault: &Fault) -> Option<Finding> {
     let (name, text, is_sick) = (&member.name, &fault.problem, fault.is_sick);

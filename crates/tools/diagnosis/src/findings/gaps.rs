@@ -28,6 +28,14 @@ pub(super) fn not_checked(report: &Report) -> Vec<Finding> {
                           --metrics-url.";
             finding(Note, problem, advice)
         });
+    let silent =
+        list_matching_members(report, |responses| responses.is_health_unknown.then(|| "no answer".into()));
+    let health = silent.map(|list| {
+        let problem = format!(
+            "Faults and the backup were not checked, because the health details are missing: {list}."
+        );
+        finding(Note, problem, "If the members are distant or busy, set a longer --command-timeout.")
+    });
     let hash = |responses: &MemberResponses| {
         responses.hash.as_ref()?.as_ref().err().cloned().filter(|_| !damage::is_damaged(responses))
     };
@@ -40,5 +48,5 @@ pub(super) fn not_checked(report: &Report) -> Vec<Finding> {
                       the next one.";
         finding(Note, "The data was not compared: members have compacted different revisions.", advice)
     });
-    login.into_iter().chain(metrics).chain(hashes).chain(compacted).collect()
+    login.into_iter().chain(metrics).chain(health).chain(hashes).chain(compacted).collect()
 }

@@ -10,7 +10,7 @@ const FILES_SHARE_MAX: f64 = 0.8;
 pub(super) fn certificates(report: &Report) -> Vec<Finding> {
     let mut found = Vec::new();
     for (member, responses) in responding(report) {
-        for side in &responses.unusable_certificates {
+        for side in responses.connections.iter().flat_map(crate::clients::unusable_certificates) {
             let problem = format!(
                 "The {side} certificate of {} does not fit its key, or cannot be read. Its next start would fail.",
                 member.name

@@ -19,10 +19,19 @@ fn names(report: &Report, holds: impl Fn(&MemberResponses) -> bool) -> Option<St
     Some(Vec::from_iter(found).join(", ")).filter(|names| !names.is_empty())
 }
 
+fn variables(responses: &MemberResponses) -> Option<Value> {
+    let (_, page) = responses.pages.iter().find(|(name, _)| *name == "variables.json")?;
+    serde_json::from_str(page).ok()
+}
+
+/// Returns whether a member tells the value of this flag even if it is not set, as Balsa does.
+pub(super) fn reports_flag(responses: &MemberResponses, name: &str) -> bool {
+    variables(responses).is_some_and(|page| page["config"][name].is_string())
+}
+
 /// Returns the value of a flag of a member. Go etcd only tells its command line, where a value can be empty.
 pub(super) fn flag(responses: &MemberResponses, name: &str) -> Option<String> {
-    let page: Value =
-        serde_json::from_str(&responses.pages.iter().find(|(name, _)| *name == "variables.json")?.1).ok()?;
+    let page = variables(responses)?;
     if page["config"].is_object() {
         return page["config"][name].as_str().filter(|value| !value.is_empty()).map(String::from);
     }

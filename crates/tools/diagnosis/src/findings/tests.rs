@@ -30,17 +30,10 @@ fn member(id: u64) -> MemberReport {
     let responses = MemberResponses {
         members: (1..=3).map(|id| Member { id, ..Member::default() }).collect(),
         status,
-        connections: None,
-        unusable_certificates: Vec::new(),
         hash: Some(Ok(HashKvResponse { hash: 7, ..HashKvResponse::default() })),
         reads: Some(Latency { took: vec![Duration::from_millis(1)], error: None }),
-        writes: None,
-        metrics: Ok(Metrics::default()),
-        details: Value::Null,
-        load: None,
-        pages: Vec::new(),
         clock_ahead_s: Some(-0.5),
-        certificates: Vec::new(),
+        ..MemberResponses::new(Ok(Metrics::default()))
     };
     MemberReport {
         member: Member { id, name: name.clone(), client_ur_ls: urls.clone(), ..Member::default() },
@@ -140,27 +133,56 @@ fn mended_fault_of_peer_handshakes_is_not_blamed_for_a_later_outage() {
 #[test]
 fn certificate_that_would_fail_the_next_start_is_found() {
     assert_eq!(
-        findings_after_response(|responses| responses.unusable_certificates = vec!["peer"]),
+        findings_after_response(|responses| {
+            responses.connections.get_or_insert_default().peers.has_unusable_certificate = true
+        }),
         "Warning: The peer certificate of m3 does not fit its key, or cannot be read. Its next start would fail.\n"
     );
 }
 
+/// Returns the findings if the three members report these values of a flag.
+fn findings_with_flag(name: &str, values: [&str; 3], change: impl Fn(&mut Report)) -> String {
+    findings_after(|report| {
+        let all = report.members.iter_mut().flat_map(|member| &mut member.responses);
+        for (responses, value) in all.zip(values) {
+            let config = serde_json::json!({"config": {name: value}});
+            responses.pages = vec![("variables.json", config.to_string())];
+        }
+        change(report);
+    })
+}
+
 #[test]
-fn retentions_are_compared_by_their_meaning() {
-    let found = |retentions: [&str; 3]| {
-        findings_after(|report| {
-            let all = report.members.iter_mut().flat_map(|member| &mut member.responses);
-            for (responses, retention) in all.zip(retentions) {
-                let config = serde_json::json!({"config": {"auto-compaction-retention": retention}});
-                responses.pages = vec![("variables.json", config.to_string())];
-            }
-        })
-    };
-    assert_eq!(found(["1", "1h", "60m"]), "");
+fn flags_that_must_be_equal_are_compared_by_their_meaning() {
+    let found = |name, values| findings_with_flag(name, values, |_| {});
+    assert_eq!(found("auto-compaction-retention", ["1", "1h", "60m"]), "");
+    assert_eq!(found("quota-backend-bytes", ["0", "2147483648", "0"]), "");
+    assert_eq!(found("prefix-quota", ["a=1,b=2", "b=2,a=1", "a=1,b=2"]), "");
+    assert_eq!(found("auth-token", ["jwt,priv-key=a", "jwt,priv-key=b", "jwt"]), "");
+    assert_eq!(found("log-level", ["info", "debug", "info"]), "");
     assert_eq!(
-        found(["0", "0s", "1h"]),
+        found("auto-compaction-retention", ["", "0s", "1h"]),
         "Warning: Members have different values of --auto-compaction-retention: m1 (off), m2 (off), m3 (1h0m0s).\n"
     );
+    assert_eq!(
+        found("prefix-quota", ["a=1", "a=1", ""]),
+        "Warning: Members have different values of --prefix-quota: m1 (a=1), m2 (a=1), m3 (none).\n"
+    );
+}
+
+#[test]
+fn smaller_quota_is_critical_only_if_a_voter_nearly_fills_it() {
+    let severity = |size, is_learner| {
+        let found = findings_with_flag("quota-backend-bytes", ["-1", "8000000000", "2000000000"], |report| {
+            let status = &mut report.members[2].responses.as_mut().unwrap().status;
+            (status.db_size, status.is_learner) = (size, is_learner);
+        });
+        let line = found.lines().find(|line| line.contains("different values of --quota-backend-bytes"));
+        line.unwrap().split(':').next().unwrap().to_owned()
+    };
+    assert_eq!(severity(1_000_000_000, false), "Warning");
+    assert_eq!(severity(1_700_000_000, false), "Critical");
+    assert_eq!(severity(1_700_000_000, true), "Warning");
 }
 
 #[test]

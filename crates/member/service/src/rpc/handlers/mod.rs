@@ -13,5 +13,5 @@ pub mod lock;
 pub mod maintenance;
 pub mod recipe;
 pub mod records;
-pub mod top;
+pub mod reports;
 pub mod watch;

@@ -21,6 +21,29 @@ use crate::member::Member;
 /// Maximum wait for the raft thread. After it, the page lacks the values that only that thread knows.
 const RAFT_STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Returns the page for the tools, with what the member knows against itself. It tries no read, since the tools do that.
+pub async fn page_for_tools(member: &Member) -> String {
+    let damage = check_data(member).err().map(|reason| format!("DAMAGED: {reason}"));
+    let reason = damage
+        .or_else(|| member.features.iter().find_map(|feature| feature.problem()))
+        .or_else(|| degradation(member));
+    page(member, reason.as_deref()).await
+}
+
+/// Fails with the remedy if the member's data is damaged.
+pub fn check_data(member: &Member) -> Result<(), String> {
+    if member.database().data_status().is_damaged() {
+        return Err(format!("the data of this member is damaged; {}", member.remedy_for_damage()));
+    }
+    Ok(())
+}
+
+/// Describes a fault of the disk.
+pub fn degradation(member: &Member) -> Option<String> {
+    let fault = member.stats().disk_fault(member.config().election_ms)?;
+    Some(format!("DEGRADED: {}", fault.problem()))
+}
+
 /// Returns the page. `reason` says why the member is unhealthy, if it is.
 pub async fn page(member: &Member, reason: Option<&str>) -> String {
     let status = raft_status(member).await;
@@ -96,6 +119,7 @@ fn raft_progress(member: &Member, status: Option<&node::Status>) -> Raft {
         last_term,
         committed_index,
         applied_index,
+        synced_index: Some(member.synced_index()),
         lag_entries: committed_index - applied_index,
     }
 }

@@ -1,4 +1,4 @@
-//! The reports for `etcdctl top` and `clients`: fields of the request and the response of Status that Go etcd ignores.
+//! The reports for `etcdctl top`, `clients` and `status`: fields of the request and the response of Status that Go etcd ignores.
 
 use bytes::Bytes;
 use engine::status::{STOPPED, Status};
@@ -7,6 +7,7 @@ use proto::etcdserverpb as pb;
 
 use super::maintenance;
 use crate::audit::Describe;
+use crate::health_details;
 use crate::rpc::Call;
 use crate::traffic::connections;
 
@@ -19,6 +20,8 @@ pub struct Request {
     wants_load: bool,
     #[prost(bool, tag = "1001")]
     wants_connections: bool,
+    #[prost(bool, tag = "1002")]
+    wants_health: bool,
 }
 
 #[derive(prost::Message)]
@@ -31,6 +34,9 @@ struct Response {
     /// A [`usage::connections::Report`] as JSON.
     #[prost(bytes = "bytes", tag = "1001")]
     connections: Bytes,
+    /// The detailed health page, which needs no login over HTTP either.
+    #[prost(bytes = "bytes", tag = "1002")]
+    health: Bytes,
 }
 
 impl prost::Name for Request {
@@ -45,7 +51,11 @@ impl Describe for Request {
 }
 
 /// Maintenance/Status.
-pub async fn status_or_load(call: Call, request: Request) -> Result<Message, Status> {
+pub async fn status_or_report(call: Call, request: Request) -> Result<Message, Status> {
+    if request.wants_health {
+        let health = health_details::page_for_tools(&call.member).await.into();
+        return Ok(Message::of(&Response { header: call.member.header(), health, ..Response::default() }));
+    }
     if request.wants_connections {
         return connections(call).await;
     }
