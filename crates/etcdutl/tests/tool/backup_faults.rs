@@ -158,6 +158,11 @@ fn disk_below_a_share_that_is_unmounted_during_a_step_does_not_replace_it() {
         process::run(namespace.enter("timeout").args(["120", "sh", "-c", &script]).arg(dir)).unwrap();
     };
     let mut cluster = prepare(dir, Setup::new(&balsa(), 1, dir), &[]);
+    // A member without data reads /etc/fstab at its start, so this one gets its data outside of the namespace.
+    let variables = std::mem::take(&mut cluster.members[0].variables);
+    cluster.start_all().unwrap();
+    cluster.members[0].stop().unwrap();
+    cluster.members[0].variables = variables;
     cluster.members[0].wrapper = namespace.wrapper();
     cluster.start_all().unwrap();
 
