@@ -174,11 +174,17 @@ for step in trust issue retire; do
     cp -r pki/m1 $step
     trusts $last $step
     trusts $step $last
+    openssl verify -x509_strict -CAfile first/ca.pem -untrusted $step/server.pem $step/server.pem
     last=$step
 done
 fails trusts retire first
 fails cmp first/peer.key retire/peer.key
 etcdutl init pki | grep 'Nothing has changed'
+
+# The first CA file still works after a renewal and a second rotation.
+cp -r pki twice
+for flag in --renew --new-ca=trust --new-ca=issue --new-ca=retire; do etcdutl init twice $flag; done
+openssl verify -x509_strict -CAfile first/ca.pem -untrusted twice/m1/server.pem twice/m1/server.pem
 
 etcdutl init rebuilt --adopt=retire m1=one.example
 trusts rebuilt/m1 retire
@@ -205,20 +211,17 @@ fn no_guide_creates_a_ca_without_init() {
 fn commands_of_the_security_guide_work_as_written() {
     cluster::external::require_program("curl");
     let dir = tempfile::tempdir().expect("a directory");
-    let create_crl = commands("touch pki/index.txt");
+    let init = commands("etcdutl init pki m1=127.0.0.1");
     let (start_with_flags, write_config_files) =
         (commands("etcd --name=m$n"), commands("for n in 1 2 3; do cat > m$n.yaml"));
     let (renew, show) = (commands("etcdutl init pki --renew"), commands("openssl s_client"));
-    let (users, revoke) = (
-        commands("etcdctl auth enable"),
-        commands("openssl ca -config pki/ca.conf -cert pki/ca/ca.pem -keyfile pki/ca/ca.key -revoke"),
-    );
+    let (users, revoke) = (commands("etcdctl auth enable"), commands("etcdutl init pki --revoke"));
     let script = format!(
         r#"
 wait_until_ready() {{ until [ $(grep -l 'ready to serve client requests' m?.log | wc -l) = 3 ]; do sleep 0.1; done; }}
 alice() {{ ETCDCTL_CERT=pki/clients/alice/alice.pem ETCDCTL_KEY=pki/clients/alice/alice.key etcdctl "$@"; }}
 {CHECK_PEER_PORT}
-{create_crl}
+{init}
 {start_with_flags}
 wait_until_ready
 check_peer_port 127.0.0.1
@@ -228,6 +231,9 @@ check_peer_port 127.0.0.1
 openssl x509 -in pki/m1/server.pem -noout -serial
 etcdctl endpoint health
 if alice --command-timeout=60s put /config/color red; then echo "alice may write"; exit 1; fi
+cp -r pki/clients/alice stolen
+alice() {{ ETCDCTL_CERT=stolen/alice.pem ETCDCTL_KEY=stolen/alice.key etcdctl "$@"; }}
+alice get /config/color --keys-only
 {revoke}
 if alice --command-timeout=2s get /config/color; then echo "the revoked certificate is still accepted"; exit 1; fi
 kill $(jobs -p); wait; rm m?.log
@@ -255,7 +261,7 @@ if alice --command-timeout=2s get /config/color; then echo "the revoked certific
 #[test]
 #[ignore = "external: curl, nginx, openssl, user namespaces"]
 fn steps_for_a_shared_console_lead_to_a_login() {
-    let (pki, members) = (commands("touch pki/index.txt"), commands("etcd --name=m$n"));
+    let (pki, members) = (commands("etcdutl init pki m1=127.0.0.1"), commands("etcd --name=m$n"));
     let (users, console) = (commands("etcdctl auth enable"), commands("etcdutl init pki --client=console"));
     let site = GUIDE
         .split("```nginx\n")

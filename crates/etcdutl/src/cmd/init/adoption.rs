@@ -5,10 +5,10 @@ use std::path::Path;
 
 use super::rotation::{self, Step};
 use super::texts::{self, MEMBERS_FILE, ROOT_PASSWORD_FILE, setting};
-use super::{BACKUP_KEY, Folder, Plan, Result};
+use super::{BACKUP_KEY, Folder, Plan, ROOT_PASSWORD, Result, lists};
 
-/// `plan` already has the members that the operator has named.
-pub fn adopt(folder: &mut Folder, plan: &mut Plan, source: &Path) -> Result<()> {
+/// `plan` already has the members that the operator has named. Returns the configuration of the member.
+pub fn adopt(folder: &mut Folder, plan: &mut Plan, source: &Path) -> Result<String> {
     let source = Folder::new(source)?;
     let config = source.require("etcd.conf.yml")?;
     if let Some(token) = setting(&config, "initial-cluster-token") {
@@ -26,7 +26,7 @@ pub fn adopt(folder: &mut Folder, plan: &mut Plan, source: &Path) -> Result<()> 
         .into());
     }
     if let Some(password) = source.read(ROOT_PASSWORD_FILE)? {
-        folder.set(&format!("admin/{ROOT_PASSWORD_FILE}"), password)?;
+        folder.set(ROOT_PASSWORD, password)?;
     }
 
     plan.backup_url = setting(&config, "backup-url").map(String::from);
@@ -39,7 +39,10 @@ pub fn adopt(folder: &mut Folder, plan: &mut Plan, source: &Path) -> Result<()> 
 
     for name in rotation::AUTHORITIES {
         folder.set(&rotation::old_file(name), source.require(&format!("{name}.pem"))?)?;
+        if let Some(list) = source.read_bytes(&lists::file(name))? {
+            folder.set(&format!("ca/{}", lists::file(name)), list)?;
+        }
     }
     plan.rotation = Some(Step::Issue);
-    Ok(())
+    Ok(config)
 }

@@ -53,7 +53,31 @@ pub fn check_access(name: &str, access: &str) -> Result<()> {
     if Product::of(name) == Some(Product::KubeApiserver) {
         return Err(format!("the API server needs the role root to compact; write {name}:root").into());
     }
+    if Product::of(name) == Some(Product::Patroni) && (!access.starts_with('/') || access.contains("//")) {
+        let parts = String::from_iter(
+            access.split('/').filter(|part| !part.is_empty()).map(|part| format!("{part}/")),
+        );
+        return Err(format!(
+            "no key of Patroni begins with {access:?}, because it puts one slash before its namespace; write {name}:/{parts}"
+        )
+        .into());
+    }
     Ok(())
+}
+
+/// Fails if a prefix would not limit a client, because another of its `accesses` includes it.
+pub fn check_limit(name: &str, prefix: &str, accesses: &[String]) -> Result<()> {
+    let includes =
+        |other: &&String| *other != prefix && (*other == ROOT_ROLE || prefix.starts_with(other.as_str()));
+    match accesses.iter().find(includes) {
+        Some(wider) if prefix != ROOT_ROLE => Err(format!(
+            "{name} also has the access {wider:?}, so {prefix:?} would not limit it. To take that away, run 'etcdctl user \
+             delete {name}', and 'etcdctl role delete {name}' if that role exists. Then delete the client's folder, and add \
+             --forget={name} to this command"
+        )
+        .into()),
+        _ => Ok(()),
+    }
 }
 
 pub fn new_password() -> String {
@@ -77,35 +101,74 @@ pub fn write(folder: &mut Folder, plan: &Plan) -> Result<()> {
             let path = format!("{place}/password");
             let password = folder.read(&path)?.unwrap_or_else(new_password);
             if let Some(product) = product {
-                let settings = patroni(plan, name, password.trim_end(), access);
-                folder.set(&format!("{place}/{}", product.settings_file()), settings)?;
+                let path = format!("{place}/{}", product.settings_file());
+                let namespace = namespace_lines(name, access, &folder.read(&path)?.unwrap_or_default());
+                folder.set(&path, patroni(plan, name, password.trim_end(), &namespace))?;
             }
             folder.set(&path, password)?;
             script += &format!("\nadd_user_with_password {name} ../{path}\n");
         }
         script += &grants(name, access);
     }
+    if plan.access.values().any(|access| is_limited(access)) {
+        script += &format!("\nenable_authentication {}", plan.clients.join(" "));
+    }
     folder.set(SCRIPT, script + "\netcdctl auth status\nexit $status\n")
 }
 
+fn is_limited(access: &[String]) -> bool {
+    access.iter().all(|access| access != ROOT_ROLE)
+}
+
 const SCRIPT_START: &str = r#"#!/bin/sh
-# Creates the users and roles of the clients. You can run it again. It revokes nothing, changes no password, and does not
-# enable authentication. `etcdutl init` rewrites this file.
+# Creates the users and roles of the clients. You can run it again. It revokes nothing, and changes no password.
+# It fails unless each client with a prefix is limited. `etcdutl init` rewrites this file.
 set -eu
 cd "$(dirname "$0")"
 . ./env
 
 exists() { etcdctl "$1" get "$2" > /dev/null 2>&1; }
+is_authentication_on() { etcdctl auth status | grep -q 'Status: true'; }
 add_role() { exists role "$1" || etcdctl role add "$1"; }
 add_user() { exists user "$1" || etcdctl user add "$1" --no-password; }
 add_user_with_password() { # NAME FILE
   if ! exists user "$1"; then
     etcdctl user add "$1" --interactive=false < "$2"
-  elif ! etcdctl auth status | grep -q 'Status: true'; then
+  elif ! is_authentication_on; then
     echo "The user $1 exists. Authentication is off, so its password was not compared with that in $(realpath "$2")." >&2
   elif ! ETCDCTL_USER=$1 ETCDCTL_PASSWORD=$(cat "$2") etcdctl user get "$1" > /dev/null 2>&1; then
     echo "The user $1 cannot log in with $(realpath "$2"). Put its password there, and run 'etcdutl init' again." >&2
     echo "If it has none, or may lose its sessions, run 'etcdctl user delete $1' and this script." >&2
+    status=1
+  fi
+}
+refuse_root() {
+  if etcdctl user get "$1" | grep -qE '^Roles:( .*)? root( |$)'; then
+    echo "The user $1 has the role root, so its prefix does not limit it. Run 'etcdctl user revoke-role $1 root'." >&2
+    status=1
+  fi
+}
+# Prints whom authentication may lock out: the clients without a user, and others that are connected.
+list_the_rest() { # CLIENT...
+  for name in "$@"; do exists user "$name" || echo "  $name has no user"; done
+  connections=$(etcdctl clients) || echo "  the connected clients cannot be listed"
+  printf '%s\n' "$connections" | grep -E 'is not shown: |cannot be listed: |has [0-9]+ more connections' | sed 's/^/  /'
+  printf '%s\n' "$connections" | sed '1d; /^$/,$d' | while read -r user host _; do
+    case " root $* " in
+      *" $user "*) ;;
+      *) printf '  %s at %s is connected, and is no client of this folder\n' "$user" "$host" ;;
+    esac
+  done
+}
+enable_authentication() { # CLIENT...
+  if is_authentication_on; then return; fi
+  rest=$(list_the_rest "$@")
+  if [ -z "$rest" ]; then
+    etcdctl auth enable
+  else
+    printf '%s\n' "Authentication is off, so no prefix limits a client. Turning it on could lock these out:" "$rest" \
+      "Give them users with 'etcdutl init --client=NAME:ACCESS', and run this script again." \
+      "If they have users or need no keys, run 'etcdctl auth enable' yourself." >&2
     status=1
   fi
 }
@@ -131,6 +194,9 @@ fn grants(name: &str, access: &[String]) -> String {
         }
         lines += &format!("etcdctl user grant-role {name} {name}\n");
     }
+    if is_limited(access) {
+        lines += &format!("refuse_root {name}\n");
+    }
     lines
 }
 
@@ -143,20 +209,12 @@ fn flags(plan: &Plan, name: &str) -> String {
     )
 }
 
-fn patroni(plan: &Plan, name: &str, password: &str, access: &[String]) -> String {
-    let quoted = |text: &str| serde_json::Value::from(text).to_string();
+fn patroni(plan: &Plan, name: &str, password: &str, namespace: &str) -> String {
     let dir = Product::Patroni.dir();
     let hosts = plan.members.iter().map(|member| quoted(&member.host_and_port(CLIENT_PORT)));
     let hosts = Vec::from_iter(hosts).join(", ");
     let user = quoted(name);
     let password = quoted(password);
-    let namespace = match access.iter().find(|access| *access != ROOT_ROLE) {
-        Some(prefix) => format!(
-            "# Patroni's keys begin with NAMESPACE/SCOPE/, and this user may use those below {prefix}.\nnamespace: {}\n",
-            quoted(namespace_of(prefix))
-        ),
-        None => String::new(),
-    };
     format!(
         r"# Merge these settings into those of Patroni.
 {namespace}etcd3:
@@ -172,8 +230,45 @@ fn patroni(plan: &Plan, name: &str, password: &str, access: &[String]) -> String
     )
 }
 
-/// A prefix below Patroni's default namespace names one scope. Any other prefix is the namespace.
-fn namespace_of(prefix: &str) -> &str {
+fn quoted(text: &str) -> String {
+    serde_json::Value::from(text).to_string()
+}
+
+/// Keeps the namespace of the `earlier` settings, because Patroni would lose its keys with another.
+fn namespace_lines(name: &str, access: &[String], earlier: &str) -> String {
+    let Some(prefix) = access.iter().find(|access| *access != ROOT_ROLE) else { return String::new() };
+    let line = earlier.lines().find(|line| line.starts_with("namespace: ")).map(String::from);
+    format!(
+        "# Patroni's keys begin with NAMESPACE/SCOPE/, and this user may use those below {prefix}.\n{}\n",
+        line.unwrap_or_else(|| format!("namespace: {}", quoted(namespace_of(name, prefix))))
+    )
+}
+
+/// Returns the prefix without a scope. It ends with one below Patroni's default namespace, and for a name like `patroni-shop`.
+fn namespace_of<'a>(name: &str, prefix: &'a str) -> &'a str {
     const DEFAULT: &str = "/service/";
-    if prefix.starts_with(DEFAULT) { DEFAULT } else { prefix }
+    match prefix.trim_end_matches('/').rfind('/') {
+        _ if prefix.starts_with(DEFAULT) => DEFAULT,
+        Some(last_slash @ 1..) if name.contains('-') => &prefix[..=last_slash],
+        _ => prefix,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn namespace_of_patroni_has_no_scope() {
+        for (name, prefix, expected) in [
+            ("patroni", "/service/shop/", "/service/"),
+            ("patroni", "/pg/", "/pg/"),
+            ("patroni", "/db/pg/", "/db/pg/"),
+            ("patroni-shop", "/pg/", "/pg/"),
+            ("patroni-shop", "/pg/shop/", "/pg/"),
+            ("patroni-shop", "/db/pg/shop", "/db/pg/"),
+        ] {
+            assert_eq!(namespace_of(name, prefix), expected, "{name}:{prefix}");
+        }
+    }
 }

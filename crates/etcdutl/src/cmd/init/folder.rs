@@ -1,4 +1,5 @@
 //! The directory of a cluster. Changes are collected first, so that a refused run writes nothing.
+use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
@@ -10,7 +11,9 @@ use super::Result;
 
 pub struct Folder {
     root: PathBuf,
-    changes: Vec<(String, String)>,
+    /// `root` as the operator has written it.
+    given: PathBuf,
+    changes: Vec<(String, Vec<u8>)>,
     /// The only keys that may be overwritten.
     replaced_keys: Vec<String>,
     removals: Vec<String>,
@@ -20,6 +23,7 @@ impl Folder {
     pub fn new(root: &Path) -> Result<Folder> {
         Ok(Folder {
             root: std::path::absolute(root)?,
+            given: root.to_owned(),
             changes: Vec::new(),
             replaced_keys: Vec::new(),
             removals: Vec::new(),
@@ -30,15 +34,38 @@ impl Folder {
         self.root.join(name)
     }
 
-    /// Returns a file with the changes of this run.
+    pub fn as_given(&self) -> &Path {
+        &self.given
+    }
+
+    /// Returns a text file with the changes of this run.
     pub fn read(&self, name: &str) -> Result<Option<String>> {
+        let text = self.read_bytes(name)?.map(String::from_utf8).transpose();
+        Ok(text.map_err(|_| {
+            format!("{} is not in UTF-8; save it in that encoding", self.path(name).display())
+        })?)
+    }
+
+    /// Returns a file with the changes of this run.
+    pub fn read_bytes(&self, name: &str) -> Result<Option<Vec<u8>>> {
         if let Some((_, content)) = self.changes.iter().find(|(changed, _)| changed == name) {
             return Ok(Some(content.clone()));
         }
-        match fs::read_to_string(self.path(name)) {
+        match fs::read(self.path(name)) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             result => Ok(Some(result.map_err(|error| self.failed(name, &error))?)),
         }
+    }
+
+    /// Returns the paths of the PEM files in `dir`, with those of this run.
+    pub fn list(&self, dir: &str) -> Result<BTreeSet<String>> {
+        let mut paths = BTreeSet::from_iter(self.changes.iter().map(|(name, _)| name.clone()));
+        if self.path(dir).exists() {
+            let names = OsDisk.list(&self.path(dir)).map_err(|error| self.failed(dir, &error))?;
+            paths.extend(names.iter().map(|name| format!("{dir}/{name}")));
+        }
+        paths.retain(|path| path.starts_with(&format!("{dir}/")) && path.ends_with(".pem"));
+        Ok(paths)
     }
 
     pub fn require(&self, name: &str) -> Result<String> {
@@ -58,7 +85,7 @@ impl Folder {
             Some(key) => Ok(key),
             None if is_new && !self.path(name).with_extension("pem").exists() => {
                 let key = create()?;
-                self.changes.push((name.to_owned(), key.clone()));
+                self.changes.push((name.to_owned(), key.clone().into()));
                 Ok(key)
             }
             None => Err(format!(
@@ -74,12 +101,13 @@ impl Folder {
         }
     }
 
-    pub fn set(&mut self, name: &str, content: String) -> Result<()> {
+    pub fn set(&mut self, name: &str, content: impl Into<Vec<u8>>) -> Result<()> {
+        let content = content.into();
         if let Some((_, pending)) = self.changes.iter_mut().find(|(changed, _)| changed == name) {
             *pending = content;
             return Ok(());
         }
-        if self.read(name)?.as_ref() != Some(&content) {
+        if self.read_bytes(name)?.as_ref() != Some(&content) {
             self.changes.push((name.to_owned(), content));
         }
         Ok(())
@@ -91,18 +119,18 @@ impl Folder {
         self.set(name, key)
     }
 
-    /// Removes an existing file after all others are written.
+    /// Removes a file after all others are written, and its directory if that is empty then.
     pub fn remove(&mut self, name: String) {
         self.removals.push(name);
     }
 
     /// Writes the changes in order, each file atomically and only for its owner. Returns their names.
     pub fn write(self) -> Result<Vec<String>> {
-        let write = |path: &Path, content: &str, replaces_key: bool| -> io::Result<()> {
+        let write = |path: &Path, content: &[u8], replaces_key: bool| -> io::Result<()> {
             let dir = disk::parent(path);
             DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
             let mut file = tempfile::NamedTempFile::new_in(dir)?;
-            file.write_all(content.as_bytes())?;
+            file.write_all(content)?;
             if path.extension() == Some("sh".as_ref()) {
                 file.as_file().set_permissions(fs::Permissions::from_mode(0o700))?;
             }
@@ -118,8 +146,11 @@ impl Folder {
             write(&self.path(name), content, self.replaced_keys.contains(name))
                 .map_err(|error| self.failed(name, &error))?;
         }
-        for name in &self.removals {
-            fs::remove_file(self.path(name)).map_err(|error| self.failed(name, &error))?;
+        for name in self.removals.iter().filter(|name| self.path(name).exists()) {
+            let path = self.path(name);
+            fs::remove_file(&path).map_err(|error| self.failed(name, &error))?;
+            // This fails while the directory has other files.
+            let _ = fs::remove_dir(disk::parent(&path));
         }
         Ok(self.changes.into_iter().map(|(name, _)| name).collect())
     }

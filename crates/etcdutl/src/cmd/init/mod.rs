@@ -2,25 +2,36 @@
 mod adoption;
 mod clients;
 mod folder;
+mod issued;
+mod lists;
 mod pki;
 mod plan;
 mod readiness;
+mod report;
+mod revocation;
 mod rotation;
 mod running;
+mod settings;
 mod texts;
+mod yaml_file;
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use bytes::Bytes;
 use cli::failure::code;
 use cli::flag::flag;
 use cli::{Failure, Flags, Kind};
+use clients::Product;
 use folder::Folder;
 use pki::{Authority, Subject, Validity};
 use plan::{Member, Plan};
 use rand::{RngExt, rand_core::UnwrapErr, rngs::SysRng};
+use revocation::Revocation;
 use rotation::Step;
+use settings::Settings;
 use texts::{MEMBERS_FILE, ROOT_PASSWORD_FILE};
+use yaml_file::Key;
 
 use crate::{Command, file};
 
@@ -35,8 +46,8 @@ pub static COMMAND: Command = Command {
               Run it again to change the members, or to add a client or the backup. It prints which files go where:\n\n  \
               etcdutl init cluster m4=10.0.0.4 --remove=m1\n  \
               etcdutl init cluster --client=kube-apiserver:root --client=patroni:/service/\n\n\
-              Each run renews the certificates that have expired or will within 30 days. Keys, and your changes to\n\
-              etcd.conf.yml, are kept.\n\
+              Each run writes <dir>/settings.yml into the etcd.conf.yml of all members, and keeps what you have changed there.\n\
+              It also renews the certificates that have expired or will within 30 days, and keeps their keys.\n\
               The CAs last ten years, and are renewed when they would expire before a new certificate.",
     flags: &[
         flag(
@@ -56,7 +67,7 @@ pub static COMMAND: Command = Command {
             Kind::List,
             "",
             "write certificates to <dir>/clients/<name>; <name>:root or <name>:/prefix/ also adds the user to admin/users.sh, \
-             and turns on authentication in a new cluster",
+             and a prefix turns on authentication, as root does in a new cluster",
         ),
         flag(
             "convert",
@@ -70,7 +81,12 @@ pub static COMMAND: Command = Command {
             "365",
             "lifetime of new certificates of members and clients; later runs remember it",
         ),
-        flag("force", Kind::Bool, "false", "go on with --new-ca although the previous step is not complete"),
+        flag(
+            "force",
+            Kind::Bool,
+            "false",
+            "go on with --new-ca or --revoke although the old certificates may be in use",
+        ),
         flag(
             "forget",
             Kind::List,
@@ -90,6 +106,12 @@ pub static COMMAND: Command = Command {
             "take this member out of the members file, so that the leader removes it",
         ),
         flag("renew", Kind::Bool, "false", "renew the certificates of all members and clients now"),
+        flag(
+            "revoke",
+            Kind::List,
+            "",
+            "revoke all certificates of this client or member; a current member or root takes two runs, and gets new keys",
+        ),
     ],
     run: Some(run),
     ..Command::DEFAULTS
@@ -97,6 +119,7 @@ pub static COMMAND: Command = Command {
 
 const PLAN_FILE: &str = "cluster.json";
 const ADMIN: &str = "root";
+const ROOT_PASSWORD: &str = "admin/root.password";
 const BACKUP_KEY: &str = "admin/backup.key";
 
 fn run(flags: &Flags, args: &[Bytes]) -> std::result::Result<(), Failure> {
@@ -110,12 +133,19 @@ fn run(flags: &Flags, args: &[Bytes]) -> std::result::Result<(), Failure> {
     if flags.text("write-out") != "simple" {
         return Err(Failure::args("init only prints text; leave out -w"));
     }
-    if flags.is_on("force") && flags.text("new-ca").is_empty() {
-        return Err(Failure::args("--force applies only to --new-ca; leave it out"));
+    if flags.is_on("force") && flags.text("new-ca").is_empty() && !flags.changed("revoke") {
+        return Err(Failure::args("--force applies only to --new-ca and --revoke; leave it out"));
     }
     let changes_members = !members.is_empty() || flags.changed("remove") || flags.is_on("convert");
     if changes_members && !flags.text("new-ca").is_empty() {
         return Err(Failure::args("--new-ca cannot change the members too; do that in a run of its own"));
+    }
+    let changes_more =
+        changes_members || ["client", "forget", "new-ca"].iter().any(|name| flags.changed(name));
+    if flags.changed("revoke") && changes_more {
+        return Err(Failure::args(
+            "--revoke cannot change members, clients or CAs too; do that in a run of its own",
+        ));
     }
     init(flags, &file::path(dir), members).map_err(|error| Failure::new(code::GENERAL, error.to_string()))
 }
@@ -127,6 +157,8 @@ fn init(flags: &Flags, dir: &Path, members: &[Bytes]) -> Result<()> {
     let creates_cluster = stored.is_none() && !adopts;
     let is_first_run = stored.is_none();
     let stored = stored.unwrap_or_else(Plan::new);
+    issued::record(&mut folder, &stored)?;
+    let mut existing_configs = read_configs(&folder, &stored)?;
 
     // `before` has the members and clients that keep their keys.
     let mut before = stored.clone();
@@ -134,6 +166,8 @@ fn init(flags: &Flags, dir: &Path, members: &[Bytes]) -> Result<()> {
     forgotten.iter().filter(|name| *name != ADMIN).try_for_each(|name| before.forget(name, dir))?;
     flags.list("remove").iter().try_for_each(|name| before.remove(name))?;
     before.removed.retain(|member| dir.join(&member.name).exists());
+    let revocation =
+        revocation::prepare(&mut folder, &mut before, &flags.list("revoke"), flags.is_on("force"))?;
 
     let mut plan = before.clone();
     let members = members.iter().map(|arg| Member::parse(&String::from_utf8_lossy(arg)));
@@ -141,7 +175,7 @@ fn init(flags: &Flags, dir: &Path, members: &[Bytes]) -> Result<()> {
     plan.add_members(members.collect::<Result<_>>()?, joins)?;
     plan.add_clients(&flags.list("client"))?;
     if adopts {
-        adoption::adopt(&mut folder, &mut plan, Path::new(flags.text("adopt")))?;
+        existing_configs.push(adoption::adopt(&mut folder, &mut plan, Path::new(flags.text("adopt")))?);
     }
     plan.set_backup_url(flags.text("backup-url"))?;
     if flags.changed("days") {
@@ -163,31 +197,68 @@ fn init(flags: &Flags, dir: &Path, members: &[Bytes]) -> Result<()> {
         rotation::begin(&mut folder, &mut plan, step)?;
     }
 
-    let password_file = format!("admin/{ROOT_PASSWORD_FILE}");
-    if creates_cluster && !plan.access.is_empty() && folder.read(&password_file)?.is_none() {
-        folder.set(&password_file, clients::new_password())?;
+    if creates_cluster && !plan.access.is_empty() && folder.read(ROOT_PASSWORD)?.is_none() {
+        folder.set(ROOT_PASSWORD, clients::new_password())?;
     }
+    let settings = Settings::open(&mut folder, &mut plan, &existing_configs)?;
     let clients = Authority::open(&mut folder, "ca", is_first_run, validity)?;
     let peers = Authority::open(&mut folder, "peer-ca", is_first_run, validity)?;
-    write_members(&mut folder, &before, &plan, [&clients, &peers], validity)?;
+    let change = Change { before: &before, plan: &plan, validity, revocation: &revocation };
+
+    change.write_certificates(&mut folder, [&clients, &peers])?;
+    let own_keys = change.write_configs(&mut folder, &settings)?;
+    change.write_secrets(&mut folder)?;
+    for authority in [&clients, &peers] {
+        lists::write(&mut folder, &plan, authority, &revocation.certificates)?;
+    }
     if plan.has_members_file {
         write_members_files(&mut folder, &plan, creates_cluster)?;
     }
     let is_admin_new = is_first_run || forgotten.iter().any(|name| name == ADMIN);
-    write_users(&mut folder, &before, &plan, &clients, is_admin_new, validity)?;
+    change.write_users(&mut folder, &clients, is_admin_new)?;
     clients::write(&mut folder, &plan)?;
-
+    issued::record(&mut folder, &plan)?;
     rotation::finish(&mut folder, &mut plan)?;
+
+    let removed = flags.list("remove");
+    let mut warnings = Vec::new();
+    let mut last_steps = revocation.notes;
+    if !removed.is_empty() {
+        warnings = running::stranded_clients(&folder, &plan, &removed)?;
+        last_steps.push(report::revocation_step(dir, &removed));
+    }
+
     // This file is the last, so that it lists nobody whose key is missing.
     folder.set(PLAN_FILE, serde_json::to_string_pretty(&plan)? + "\n")?;
-    let changed = folder.write()?;
+    let changed = &folder.write()?;
+    let run = report::Run {
+        dir,
+        changed,
+        stored: &stored,
+        before: &before,
+        plan: &plan,
+        own_keys: &own_keys,
+        warnings,
+        last_steps,
+    };
     let report = match step {
-        Some(step) => checks + &texts::rotation_report(dir, step, &plan),
-        None if adopts => texts::adoption_report(dir, &plan),
-        None => texts::Run { dir, changed: &changed, stored: &stored, before: &before, plan: &plan }.report(),
+        Some(step) => {
+            checks + &run.changed_settings() + &report::rotation(dir, step, clients.cross_signed_until())
+        }
+        None if adopts => report::adoption(dir, &plan),
+        None => run.report(),
     };
     print!("{report}");
     Ok(())
+}
+
+fn read_configs(folder: &Folder, plan: &Plan) -> Result<Vec<String>> {
+    let configs = plan.members.iter().map(|member| read_config(folder, member));
+    configs.filter_map(Result::transpose).collect()
+}
+
+fn read_config(folder: &Folder, member: &Member) -> Result<Option<String>> {
+    Ok(folder.read(&texts::config_file(member))?.filter(|text| !text.trim().is_empty()))
 }
 
 /// Returns the plan of an earlier run, or `None` for a new directory. Fails if the flags need the other.
@@ -209,57 +280,137 @@ fn read_plan(folder: &mut Folder, dir: &Path, flags: &Flags) -> Result<Option<Pl
     if !flags.text("new-ca").is_empty() && stored.is_none() {
         return Err("--new-ca needs the directory of the cluster; if that is lost, use --adopt".into());
     }
+    if flags.changed("revoke") && stored.is_none() {
+        return Err("--revoke needs the directory of the cluster; if that is lost, use --adopt".into());
+    }
     if flags.is_on("convert") && stored.is_none() {
         return Err("--convert needs the directory of the cluster; if that is lost, use --adopt first".into());
     }
     Ok(stored)
 }
 
-/// Gives each member its certificates, its settings and the key of the backup.
-fn write_members(
-    folder: &mut Folder,
-    before: &Plan,
-    plan: &Plan,
-    [clients, peers]: [&Authority; 2],
+/// What a run changes.
+struct Change<'a> {
+    /// The members and clients that keep their keys.
+    before: &'a Plan,
+    plan: &'a Plan,
     validity: Validity,
-) -> Result<()> {
-    let new_key = || Ok(backup::Keys::format(UnwrapErr(SysRng).random()).1);
-    let backup_key = plan
-        .backup_url
-        .as_ref()
-        .map(|_| folder.key(BACKUP_KEY, before.backup_url.is_none(), new_key))
-        .transpose()?;
-    if backup_key.as_ref().is_some_and(|key| backup::Keys::parse(key).is_err()) {
-        return Err(format!("{BACKUP_KEY} is not a key; restore it from a member").into());
+    revocation: &'a Revocation,
+}
+
+impl Change<'_> {
+    fn validity_for(&self, name: &str) -> Validity {
+        let is_rekeyed = self.revocation.rekeyed.iter().any(|rekeyed| rekeyed == name);
+        Validity { replaces_keys: self.validity.replaces_keys || is_rekeyed, ..self.validity }
     }
-    let root_password = folder.read(&format!("admin/{ROOT_PASSWORD_FILE}"))?;
-    for member in &plan.members {
-        let (name, is_new) = (&member.name, before.member(&member.name).is_none());
-        for (authority, role) in [(clients, "server"), (peers, "peer")] {
-            let renews = validity.renews || before.member(name) != Some(member);
-            let subject = (Subject::Name(&format!("{name}-{role}")), member.certified_addresses(role));
-            authority.issue(folder, [name, role], subject, is_new, Validity { renews, ..validity })?;
+
+    fn write_certificates(&self, folder: &mut Folder, [clients, peers]: [&Authority; 2]) -> Result<()> {
+        for member in &self.plan.members {
+            let name = &member.name;
+            let earlier = self.before.member(name);
+            let renews = self.validity.renews || earlier != Some(member);
+            let validity = Validity { renews, ..self.validity_for(name) };
+
+            for (authority, role) in [(clients, "server"), (peers, "peer")] {
+                let subject = (Subject::Name(&format!("{name}-{role}")), member.certified_addresses(role));
+                authority.issue(folder, [name, role], subject, earlier.is_none(), validity)?;
+            }
         }
-        let path = format!("{name}/etcd.conf.yml");
-        let mut config = folder
-            .read(&path)?
-            .filter(|text| !text.trim().is_empty())
-            .unwrap_or_else(|| texts::config(plan, member, root_password.is_some()));
-        if let Some(password) = root_password.as_ref().filter(|_| config.contains(ROOT_PASSWORD_FILE)) {
-            folder.set(&format!("{name}/{ROOT_PASSWORD_FILE}"), password.clone())?;
+        Ok(())
+    }
+
+    /// Returns the keys in which each member differs from the settings.
+    fn write_configs(&self, folder: &mut Folder, settings: &Settings) -> Result<BTreeMap<String, Vec<Key>>> {
+        let mut own_keys = BTreeMap::new();
+        for member in &self.plan.members {
+            let path = texts::config_file(member);
+            let generated = settings::generate(folder, self.plan, member)?;
+            let config = match read_config(folder, member)? {
+                Some(config) => settings.update(config, &generated),
+                None => settings.create(&generated),
+            };
+            let config = config.and_then(|config| self.complete_config(config, &generated));
+            let config = config.map_err(|error| format!("{path}: {error}"))?;
+
+            own_keys.insert(member.name.clone(), settings.own_keys(&config, &generated));
+            folder.set(&path, config)?;
         }
-        if let Some((url, key)) = plan.backup_url.as_ref().zip(backup_key.as_ref()) {
-            folder.key(&format!("{name}/backup.key"), true, || Ok(key.clone()))?;
+        own_keys.retain(|_, keys| !keys.is_empty());
+        Ok(own_keys)
+    }
+
+    /// Adds the keys that a configuration of an earlier run lacks.
+    fn complete_config(&self, mut config: String, generated: &str) -> std::result::Result<String, String> {
+        if let Some(url) = &self.plan.backup_url {
             config += &texts::missing_backup_lines(&config, url);
         }
-        if !plan.has_members_file {
-            config += texts::missing_growth_lines(&config, plan);
-        } else if !before.has_members_file {
-            config += &texts::conversion_lines(&config).map_err(|error| format!("{path}: {error}"))?;
+        if !self.plan.has_members_file {
+            config += texts::missing_growth_lines(&config, self.plan);
+        } else if !self.before.has_members_file {
+            config += &texts::conversion_lines(&config)?;
         }
-        folder.set(&path, config)?;
+        if self.revocation.certificates.is_empty() { Ok(config) } else { lists::enable(config, generated) }
     }
-    Ok(())
+
+    /// Gives each member the root password and the key of the backup.
+    fn write_secrets(&self, folder: &mut Folder) -> Result<()> {
+        let new_key = || Ok(backup::Keys::format(UnwrapErr(SysRng).random()).1);
+        let is_backup_new = self.before.backup_url.is_none();
+        let backup_key =
+            self.plan.backup_url.as_ref().map(|_| folder.key(BACKUP_KEY, is_backup_new, new_key));
+        let backup_key = backup_key.transpose()?;
+        if backup_key.as_ref().is_some_and(|key| backup::Keys::parse(key).is_err()) {
+            return Err(format!("{BACKUP_KEY} is not a key; restore it from a member").into());
+        }
+
+        let root_password = folder.read(ROOT_PASSWORD)?;
+        for member in &self.plan.members {
+            let name = &member.name;
+            if let Some(password) = &root_password
+                && folder.require(&texts::config_file(member))?.contains(ROOT_PASSWORD_FILE)
+            {
+                folder.set(&format!("{name}/{ROOT_PASSWORD_FILE}"), password.clone())?;
+            }
+            if let Some(key) = &backup_key {
+                folder.key(&format!("{name}/backup.key"), true, || Ok(key.clone()))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives the administrator and each client their certificates and their `env`.
+    fn write_users(&self, folder: &mut Folder, clients: &Authority, is_admin_new: bool) -> Result<()> {
+        let admin = (Subject::Name(ADMIN), Vec::new());
+        clients.issue(folder, ["admin", ADMIN], admin, is_admin_new, self.validity_for(ADMIN))?;
+        folder.set("admin/env", texts::env(self.plan, &folder.path("admin"), ADMIN))?;
+
+        for name in &self.plan.clients {
+            let place = format!("clients/{name}");
+            let is_new = !self.before.clients.contains(name);
+            clients.issue(
+                folder,
+                [&place, name],
+                (Subject::Name(name), Vec::new()),
+                is_new,
+                self.validity,
+            )?;
+
+            // The API server never uses the JSON gateway.
+            let file = format!("{name}-http");
+            let is_api_server = Product::of(name) == Some(Product::KubeApiserver);
+            if !is_api_server || folder.read(&format!("{place}/{file}.pem"))?.is_some() {
+                clients.issue(
+                    folder,
+                    [&place, &file],
+                    (Subject::Unit(&file), Vec::new()),
+                    true,
+                    self.validity,
+                )?;
+            }
+            folder.set(&format!("{place}/env"), texts::env(self.plan, &folder.path(&place), name))?;
+        }
+        Ok(())
+    }
 }
 
 /// Gives all members the list. Only the first list permits a bootstrap, because a later one may name only empty machines.
@@ -271,28 +422,6 @@ fn write_members_files(folder: &mut Folder, plan: &Plan, creates_cluster: bool) 
         if creates_cluster || !is_current {
             folder.set(&path, list.clone())?;
         }
-    }
-    Ok(())
-}
-
-/// Gives the administrator and each client their certificates and their `env`.
-fn write_users(
-    folder: &mut Folder,
-    before: &Plan,
-    plan: &Plan,
-    clients: &Authority,
-    is_admin_new: bool,
-    validity: Validity,
-) -> Result<()> {
-    let users =
-        plan.clients.iter().map(|name| (format!("clients/{name}"), &**name, !before.clients.contains(name)));
-    for (place, name, is_new) in [("admin".to_owned(), ADMIN, is_admin_new)].into_iter().chain(users) {
-        clients.issue(folder, [&place, name], (Subject::Name(name), Vec::new()), is_new, validity)?;
-        if name != ADMIN {
-            let file = format!("{name}-http");
-            clients.issue(folder, [&place, &file], (Subject::Unit(&file), Vec::new()), true, validity)?;
-        }
-        folder.set(&format!("{place}/env"), texts::env(plan, &folder.path(&place), name))?;
     }
     Ok(())
 }

@@ -1,17 +1,17 @@
 //! The two certificate authorities, and what they issue. A renewal keeps the key and the subject, so old and new
 //! certificates work together.
+use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use rcgen::{
-    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, PublicKeyData,
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, ExtendedKeyUsagePurpose,
+    IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, PublicKeyData, RevokedCertParams,
 };
 use x509_parser::extensions::ParsedExtension;
 
+use super::rotation::certificates;
 use super::{Folder, Result};
 
-/// Keeps certificates after their renewal, because a revocation must name each.
-pub const REPLACED: &str = "ca/replaced";
 const DAY: Duration = Duration::from_secs(86_400);
 const AUTHORITY_DAYS: u32 = 3650;
 /// Members warn for as long before a certificate expires.
@@ -47,9 +47,11 @@ pub enum Subject<'a> {
 }
 
 pub struct Authority {
-    name: &'static str,
+    pub name: &'static str,
     issuer: Issuer<'static, KeyPair>,
     certificate: String,
+    /// What servers present after their own certificate. See [`cross_sign`].
+    chain: Vec<String>,
 }
 
 impl Authority {
@@ -68,7 +70,54 @@ impl Authority {
             None => params.self_signed(&key)?.pem(),
         };
         folder.set(&format!("{stem}.pem"), certificate.clone())?;
-        Ok(Authority { name, issuer: Issuer::new(params, key), certificate })
+
+        // An expiring certificate in the chain would raise alerts, like any other.
+        let crossed = folder.read(&cross_file(name))?.unwrap_or_default();
+        let is_lasting =
+            |text: &&str| expiry(text).is_some_and(|end| end > SystemTime::now() + DAY * RENEWAL_DAYS);
+        let is_for_this_key = |first: &str| authority_key(name, first).as_deref() == Some(key.der_bytes());
+        let is_current = certificates(&crossed).next().is_some_and(is_for_this_key);
+        let chain =
+            certificates(&crossed).filter(|_| is_current).take_while(is_lasting).map(String::from).collect();
+        Ok(Authority { name, issuer: Issuer::new(params, key), certificate, chain })
+    }
+
+    /// Returns until when clients work that trust only the previous CA.
+    pub fn cross_signed_until(&self) -> Option<SystemTime> {
+        Some(expiry(self.chain.first()?)? - DAY * RENEWAL_DAYS)
+    }
+
+    /// Returns a revocation list in DER.
+    pub fn sign_list(&self, serials: &BTreeSet<Vec<u8>>) -> Result<Vec<u8>> {
+        let now = SystemTime::now();
+        let revoked = serials.iter().map(|serial| RevokedCertParams {
+            serial_number: serial.clone().into(),
+            revocation_time: now.into(),
+            reason_code: None,
+            invalidity_date: None,
+        });
+        let params = CertificateRevocationListParams {
+            this_update: (now - DAY).into(),
+            next_update: (now + DAY * AUTHORITY_DAYS).into(),
+            // The list only grows.
+            crl_number: (serials.len() as u64 + 1).into(),
+            issuing_distribution_point: None,
+            revoked_certs: revoked.collect(),
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        Ok(params.signed_by(&self.issuer)?.der().to_vec())
+    }
+
+    /// Lets the certificate file of a server end with the current chain.
+    fn complete_chain(&self, folder: &mut Folder, path: &str) -> Result<()> {
+        let text = folder.require(path)?;
+        let (crossed, others): (Vec<_>, Vec<_>) =
+            certificates(&text).partition(|certificate| authority_key(self.name, certificate).is_some());
+        if crossed == self.chain {
+            return Ok(());
+        }
+        let all = others.into_iter().chain(self.chain.iter().map(String::as_str));
+        folder.set(path, String::from_iter(all.map(|certificate| format!("{certificate}\n"))))
     }
 
     /// Provides `dir` with a key, a valid certificate for a common name and addresses, and the authority's certificate.
@@ -85,18 +134,12 @@ impl Authority {
             folder.replace_key(&format!("{stem}.key"), KeyPair::generate()?.serialize_pem())?;
         }
         let key = key(folder, &stem, is_new)?;
-        let (Subject::Name(name) | Subject::Unit(name)) = subject;
+        let is_server = !addresses.is_empty();
         if validity.replaces_keys
             || lasting(folder, &stem, (subject, &key), RENEWAL_DAYS)?.is_none()
             || validity.renews
         {
-            if let Some(old) = folder.read(&format!("{stem}.pem"))? {
-                folder.set(
-                    &format!("{REPLACED}/{name}.{}.pem", chrono::Utc::now().format("%Y%m%d-%H%M%S%.3f")),
-                    old,
-                )?;
-            }
-            let serves = (!addresses.is_empty()).then_some(ExtendedKeyUsagePurpose::ServerAuth);
+            let serves = is_server.then_some(ExtendedKeyUsagePurpose::ServerAuth);
             let mut params = params(subject, addresses, validity.days)?;
             params.extended_key_usages =
                 serves.into_iter().chain([ExtendedKeyUsagePurpose::ClientAuth]).collect();
@@ -104,6 +147,10 @@ impl Authority {
             (params.is_ca, params.use_authority_key_identifier_extension) = (IsCa::ExplicitNoCa, true);
             folder.set(&format!("{stem}.pem"), params.signed_by(&key, &self.issuer)?.pem())?;
         }
+        if is_server {
+            self.complete_chain(folder, &format!("{stem}.pem"))?;
+        }
+
         // The user may have added other authorities.
         let path = format!("{dir}/{}.pem", self.name);
         match folder.read(&path)?.filter(|trusted| trusted.matches("BEGIN CERTIFICATE").count() > 1) {
@@ -140,26 +187,44 @@ pub fn authority_key(name: &str, certificate: &str) -> Option<Vec<u8>> {
     is_own.then_some(key)
 }
 
-pub struct Description {
-    /// The subject key identifier in lowercase hex.
-    pub key_id: String,
-    /// Time since the certificate was issued, rounded up.
-    pub age_s: u64,
-}
-
-/// Describes `certificate`, if `init` has made that for an authority called `name`.
-pub fn describe_authority(name: &str, certificate: &str) -> Option<Description> {
+/// Returns the subject key identifier in lowercase hex, if `init` has made `certificate` for an authority called `name`.
+pub fn authority_key_id(name: &str, certificate: &str) -> Option<String> {
     authority_key(name, certificate)?;
     let (_, pem) = x509_parser::pem::parse_x509_pem(certificate.trim_start().as_bytes()).ok()?;
-    let parsed = pem.parse_x509().ok()?;
-    let key_id = parsed.iter_extensions().find_map(|extension| match extension.parsed_extension() {
+    pem.parse_x509().ok()?.iter_extensions().find_map(|extension| match extension.parsed_extension() {
         ParsedExtension::SubjectKeyIdentifier(id) => Some(data_encoding::HEXLOWER.encode(id.0)),
         _ => None,
-    })?;
-    // `params` lets a certificate begin a day early.
-    let issued_s = parsed.validity().not_before.timestamp() + DAY.as_secs().cast_signed();
-    let age_s = u64::try_from(chrono::Utc::now().timestamp() + 1 - issued_s).unwrap_or(0);
-    Some(Description { key_id, age_s })
+    })
+}
+
+/// Returns the file with the results of [`cross_sign`], the latest first.
+pub fn cross_file(name: &str) -> String {
+    format!("ca/{name}.cross.pem")
+}
+
+/// Returns a certificate in which the current authority vouches for its successor, until it expires itself. With that in
+/// the chain of a server, clients work before they have the new CA file. Returns `None` without the current key.
+pub fn cross_sign(folder: &Folder, name: &str, new_key: &str) -> Result<Option<String>> {
+    let new_key = KeyPair::from_pem(new_key)?;
+    let old_certificate = folder.read(&format!("ca/{name}.pem"))?.unwrap_or_default();
+    let old_key = folder.read(&format!("ca/{name}.key"))?.and_then(|pem| KeyPair::from_pem(&pem).ok());
+    // An interrupted run may have replaced the key already.
+    let old_key = old_key.filter(|key| {
+        authority_key(name, &old_certificate).as_deref() == Some(key.der_bytes())
+            && key.der_bytes() != new_key.der_bytes()
+    });
+    let Some((old_key, end)) = old_key.zip(expiry(&old_certificate)) else { return Ok(None) };
+
+    let mut params = authority_params(name)?;
+    params.not_after = end.into();
+    // Both CAs have one name, so OpenSSL would take the certificate for self-signed without this.
+    params.use_authority_key_identifier_extension = true;
+    Ok(Some(params.signed_by(&new_key, &Issuer::new(authority_params(name)?, old_key))?.pem()))
+}
+
+fn expiry(certificate: &str) -> Option<SystemTime> {
+    let (_, pem) = x509_parser::pem::parse_x509_pem(certificate.trim_start().as_bytes()).ok()?;
+    Some(pem.parse_x509().ok()?.validity().not_after.to_datetime().into())
 }
 
 fn key(folder: &mut Folder, stem: &str, is_new: bool) -> Result<KeyPair> {

@@ -33,6 +33,12 @@ pub struct Plan {
     /// The last step of an unfinished move to new CAs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rotation: Option<Step>,
+    /// The names that `--revoke` has given new keys, and whose earlier certificates are still valid.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub revoking: Vec<String>,
+    /// The text of `settings.yml` as the last run has applied it. `None` in a directory of an earlier release.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub applied_settings: Option<String>,
 }
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -74,7 +80,7 @@ impl Member {
         let (name, addresses) = arg
             .split_once('=')
             .ok_or(format!("invalid member {arg:?}; write NAME=ADDRESS, or use --client for a client"))?;
-        check_name(name, &["admin", "ca", "clients", super::ADMIN, super::PLAN_FILE])?;
+        check_name(name, &["admin", "ca", "clients", super::ADMIN, super::PLAN_FILE, super::settings::FILE])?;
         let mut other_addresses = addresses.split(',').map(parse_address).collect::<Result<Vec<_>>>()?;
         Ok(Member { name: name.into(), address: other_addresses.remove(0), other_addresses, joins: false })
     }
@@ -128,6 +134,8 @@ impl Plan {
             backup_url: None,
             days: None,
             rotation: None,
+            revoking: Vec::new(),
+            applied_settings: None,
         }
     }
 
@@ -207,9 +215,11 @@ impl Plan {
 
     /// Adds clients that are written as `NAME` or `NAME:ACCESS`. A client keeps the access of earlier runs.
     pub fn add_clients(&mut self, clients: &[String]) -> Result<()> {
-        for client in clients {
-            let (name, access) =
-                client.split_once(':').map_or((&**client, None), |(name, access)| (name, Some(access)));
+        let clients = clients.iter().map(|client| match client.split_once(':') {
+            Some((name, access)) => (name, Some(access)),
+            None => (client.as_str(), None),
+        });
+        for (name, access) in clients.clone() {
             check_name(name, &["ca", super::ADMIN])?;
             if !self.clients.iter().any(|known| known == name) {
                 self.clients.push(name.to_owned());
@@ -222,6 +232,10 @@ impl Plan {
                 }
             }
         }
+        for (name, access) in clients {
+            access.map_or(Ok(()), |access| clients::check_limit(name, access, &self.access[name]))?;
+        }
+
         for member in &self.members {
             let name = format!("{}-server", member.name);
             if self.access.contains_key(&name) {

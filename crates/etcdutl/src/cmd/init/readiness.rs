@@ -1,40 +1,29 @@
 //! Checks that the cluster has completed a step of `--new-ca` before the next one begins.
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
 
-use usage::connections::{Certificate, Connection, Port, Reason, Report};
+use usage::connections::{Certificate, Port, RETRY_PAUSE_MAX_S, Reason, Report};
 
-use super::clients::Product;
 use super::rotation::{self, AUTHORITIES, Step};
 use super::running::{self, Answer};
 use super::{Folder, Plan, Result, pki};
-
-/// A failed handshake counts for this long. It is the longest pause between two attempts of a gRPC client.
-const FAILURE_AGE_MAX_S: u64 = 120;
 
 /// The old and the new CA of one port.
 struct Change {
     name: &'static str,
     old_key_ids: Vec<String>,
     new_key_id: String,
-    /// Time since the new CA was created.
-    age_s: u64,
 }
 
 impl Change {
     fn read(folder: &Folder, name: &'static str, step: Step) -> Result<Change> {
         let new_file =
             if step == Step::Issue { rotation::next_file(name, "pem") } else { format!("ca/{name}.pem") };
-        let new = pki::describe_authority(name, &folder.require(&new_file)?)
+        let new_key_id = pki::authority_key_id(name, &folder.require(&new_file)?)
             .ok_or(format!("{new_file} is not a CA that init has made; restore it from a copy"))?;
         let old = folder.require(&rotation::old_file(name))?;
-        let old = rotation::certificates(&old).filter_map(|old| pki::describe_authority(name, old));
-        Ok(Change {
-            name,
-            old_key_ids: old.map(|old| old.key_id).collect(),
-            new_key_id: new.key_id,
-            age_s: new.age_s,
-        })
+        let old_key_ids =
+            rotation::certificates(&old).filter_map(|old| pki::authority_key_id(name, old)).collect();
+        Ok(Change { name, old_key_ids, new_key_id })
     }
 
     /// Both CAs have the same name, so a certificate without a key ID may be from the old one.
@@ -137,63 +126,37 @@ fn judge(plan: &Plan, step: Step, [clients, peers]: [&Change; 2], answers: &[Ans
                 ));
             }
         }
-        match step {
-            Step::Retire => judge_certificates_of_clients(&mut findings, name, &report.clients, clients),
-            Step::Trust | Step::Issue => judge_restarts_of_clients(&mut findings, &report.clients, clients),
+        if step == Step::Retire {
+            judge_certificates_of_clients(&mut findings, name, &report.clients, clients);
         }
     }
     findings
 }
 
-/// No member can see which CAs a client trusts. But a client that was connected before the new CA existed has not restarted.
-fn judge_restarts_of_clients(findings: &mut Findings, port: &Port, change: &Change) {
-    for connection in port.open.iter().filter(|connection| connection.age_s > change.age_s) {
-        let client = describe(connection);
-        if Product::of(&connection.user) == Some(Product::KubeApiserver) {
-            findings.problems.insert(format!(
-                "{client} does not trust the new CA yet, because it reads ca.pem only at its start; install that file, and restart it"
-            ));
-        } else {
-            findings.warnings.insert(format!(
-                "{client} has not restarted since the previous step; unless it reloads ca.pem, restart it before you go on"
-            ));
-        }
-    }
-}
-
 fn judge_certificates_of_clients(findings: &mut Findings, member: &str, port: &Port, change: &Change) {
     for connection in port.open.iter().filter(|connection| change.is_old(connection.certificate.as_ref())) {
         findings.problems.insert(format!(
-            "{} is connected with a certificate of the old CA; install its new files, and restart it",
-            describe(connection)
+            "{} is connected with a certificate of the old CA; install its new files, and restart it, or the members one at \
+             a time",
+            connection.client()
         ));
     }
     for failed in &port.failed {
-        let address = host(&failed.address);
+        let address = failed.host();
         let has_connected_since =
-            port.open.iter().any(|open| host(&open.address) == address && open.age_s <= failed.last_s_ago);
-        if failed.reason == Reason::Refused && failed.last_s_ago <= FAILURE_AGE_MAX_S && !has_connected_since
-        {
+            port.open.iter().any(|open| open.host() == address && open.age_s <= failed.last_s_ago);
+        if failed.reason == Reason::Refused && failed.is_recent() && !has_connected_since {
             findings.problems.insert(format!(
-                "a client at {address} has refused the certificate of {member} in the last {FAILURE_AGE_MAX_S} s; install its \
+                "a client at {address} has refused the certificate of {member} in the last {RETRY_PAUSE_MAX_S} s; install its \
                  ca.pem, and restart it"
             ));
         }
     }
 }
 
-fn describe(connection: &Connection) -> String {
-    let user = if connection.user.is_empty() { "a client" } else { &connection.user };
-    format!("{} at {}", user.escape_debug(), host(&connection.address))
-}
-
-fn host(address: &str) -> String {
-    address.parse::<SocketAddr>().map_or_else(|_| address.to_owned(), |address| address.ip().to_string())
-}
-
 #[cfg(test)]
 mod tests {
-    use usage::connections::FailedHandshakes;
+    use usage::connections::{Connection, FailedHandshakes};
 
     use super::super::Member;
     use super::*;
@@ -223,7 +186,7 @@ mod tests {
         Answer::Report(Box::new(report), Vec::new())
     }
 
-    /// Returns the problems and the warnings, without their advice. The new CAs are 100 s old.
+    /// Returns the problems and the warnings, without their advice.
     fn findings(step: Step, answers: &[Answer]) -> [Vec<String>; 2] {
         let mut plan = Plan::new();
         plan.members.extend((1..=answers.len()).map(|n| Member::parse(&format!("m{n}=10.0.0.{n}")).unwrap()));
@@ -231,7 +194,6 @@ mod tests {
             name,
             old_key_ids: vec!["old".into()],
             new_key_id: "new".into(),
-            age_s: 100,
         });
         let Findings { problems, warnings } = judge(&plan, step, [&clients, &peers], answers);
         [problems, warnings]
@@ -239,20 +201,12 @@ mod tests {
     }
 
     #[test]
-    fn issue_stops_for_a_member_without_the_new_ca_and_an_api_server_without_a_restart() {
-        let open = [("kube-apiserver", 101), ("kube-apiserver-2", 100), ("app", 101)];
+    fn issue_stops_for_a_member_without_the_new_ca_but_not_for_a_client() {
         let answers = [
             answer(|report| report.peers.trusted_key_ids.truncate(1)),
-            answer(|report| {
-                report.clients.open.extend(open.map(|(user, age_s)| connection(user, age_s, "old")))
-            }),
+            answer(|report| report.clients.open.push(connection("kube-apiserver", 9000, "old"))),
         ];
-        let [problems, warnings] = findings(Step::Issue, &answers);
-        assert_eq!(
-            problems,
-            ["kube-apiserver at 10.0.0.9 does not trust the new CA yet", "m1 does not trust the new CA yet"]
-        );
-        assert_eq!(warnings, ["app at 10.0.0.9 has not restarted since the previous step"]);
+        assert_eq!(findings(Step::Issue, &answers), [vec!["m1 does not trust the new CA yet"], vec![]]);
     }
 
     #[test]

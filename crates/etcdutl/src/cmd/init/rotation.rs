@@ -5,7 +5,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{Folder, Plan, Result, pki};
 
-pub const AUTHORITIES: [&str; 2] = ["ca", "peer-ca"];
+/// The CA of the client port.
+pub const CLIENT_CA: &str = "ca";
+pub const AUTHORITIES: [&str; 2] = [CLIENT_CA, "peer-ca"];
 const PEM_END: &str = "-----END CERTIFICATE-----";
 
 #[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -64,6 +66,13 @@ pub fn begin(folder: &mut Folder, plan: &mut Plan, step: Step) -> Result<()> {
             Step::Issue => {
                 let key = folder.require(&next_file(name, "key"))?;
                 let certificate = folder.require(&next_file(name, "pem"))?;
+                // Members reload their CA files, so the peers need no cross-signed certificate.
+                if name == CLIENT_CA
+                    && let Some(crossed) = pki::cross_sign(folder, name, &key)?
+                {
+                    let earlier = folder.read(&pki::cross_file(name))?.unwrap_or_default();
+                    folder.set(&pki::cross_file(name), crossed + &earlier)?;
+                }
                 folder.replace_key(&format!("ca/{name}.key"), key)?;
                 folder.set(&current, certificate)?;
                 folder.remove(next_file(name, "key"));

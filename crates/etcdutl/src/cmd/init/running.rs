@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use client::{Client, ClientFiles, Options};
 use proto::etcdserverpb as pb;
-use usage::connections::Report;
+use usage::connections::{Report, exclusive_clients};
 
 use super::texts::{CLIENT_PORT, PEER_PORT};
 use super::{Folder, Member, Plan, Result};
@@ -62,6 +62,40 @@ async fn report(client: &Client) -> Result<Answer> {
     let Some(json) = client.connections_report().await? else { return Ok(Answer::NoReport) };
     let list = client.member_list(pb::MemberListRequest { linearizable: false }).await?;
     Ok(Answer::Report(serde_json::from_str(&json)?, list.members))
+}
+
+/// Names the clients that are connected only to the members that `plan` has just removed, and the members that do not tell.
+pub fn stranded_clients(folder: &Folder, plan: &Plan, removed: &[String]) -> Result<Vec<String>> {
+    let is_leaving = |member: &Member| removed.contains(&member.name);
+    let asked = Vec::from_iter(
+        plan.members.iter().chain(plan.removed.iter().filter(|member| is_leaving(member))).cloned(),
+    );
+    let answers = ask(folder, &asked)?;
+
+    let mut leaving = Vec::new();
+    let mut staying = Vec::new();
+    let mut lines = Vec::new();
+    for (member, answer) in asked.iter().zip(&answers) {
+        match answer {
+            Answer::Report(report, _) if is_leaving(member) => leaving.push(&report.clients),
+            Answer::Report(report, _) => staying.push(&report.clients),
+            _ if is_leaving(member) => {
+                lines.push(format!("{} does not tell which clients are connected to it.", member.name))
+            }
+            _ => {}
+        }
+    }
+
+    let stranded = exclusive_clients(&leaving, &staying);
+    if !stranded.is_empty() {
+        lines.push(
+            "Warning: these clients are connected only to leaving members. Before you install the files, make sure that they \
+             have the endpoint of a member that stays:"
+                .into(),
+        );
+        lines.extend(stranded.iter().map(|connection| format!("  {}", cli::printable(&connection.client()))));
+    }
+    Ok(lines)
 }
 
 /// Returns the name of a member, or its peer URLs if it has never started.

@@ -34,10 +34,17 @@ token=$(post auth/authenticate "{\"name\": $(setting username), \"password\": $(
 post kv/put "{\"key\": \"$(printf /service/a | base64)\"}" "$token"
 fails post kv/put "{\"key\": \"$(printf /app/a | base64)\"}" "$token"
 
+# A role from an earlier life of the name is noticed.
+etcdctl user grant-role app root
+fails cluster/admin/users.sh
+etcdctl user revoke-role app root
+
 (. cluster/clients/app/env && exec etcdctl watch /app/key > /dev/null) &
 watch=$!
 soon has_client app
 
+cp cluster/clients/app/ca.pem old-ca.pem
+cp -r cluster/clients/app old-app
 init --new-ca=trust
 follow_step 1 2
 soon eval "refused 'm3 does not trust the new CA yet' --new-ca=issue && fails grep 'm[12] does not' refusal"
@@ -57,6 +64,11 @@ grep 'app at 10.0.0.100' printed
 kill $watch
 follow_step 1 2 3
 soon as app put /app/key value
+
+# The old CA file works with the new certificate, but the old certificate does not.
+as app --cacert=old-ca.pem put /app/key value
+curl -fsS --cacert old-ca.pem --cert cluster/clients/app/app.pem --key cluster/clients/app/app.key https://10.0.0.1:2379/version
+soon fails etcdctl --cert=old-app/app.pem --key=old-app/app.key get /app/key
 
 # After the loss of the folder, the members refuse the new administrator until they have the CA files.
 mv cluster lost

@@ -34,11 +34,32 @@ refused 'invalid access' --client=app:rot
 refused 'invalid access' --client=app:
 refused 'needs the role root' --client=kube-apiserver:/registry/
 refused "would get that client's access" --client=m1-server:root
+refused 'write patroni:/pg/' --client=patroni:pg/
+refused 'would not limit it' --client=app:/b/c/
+refused 'would not limit it' --client=new:/new/ --client=new:root
+refused 'knows no certificate' --revoke=m9
+refused 'a run of its own' --revoke=app --client=app
 refused 'only to --new-ca' --force
 refused 'a run of its own' --new-ca=trust --remove=m1
 refused 'a run of its own' --new-ca=trust m4=10.0.0.4
 
+# Settings reach all members and a new one, but not a key that a member's file has changed.
+sed -i 's/^auto-compaction-retention: 1h/auto-compaction-retention: 5h/' cluster/m2/etcd.conf.yml
+sed -i 's/^auto-compaction-retention: 1h/auto-compaction-retention: 2h/' cluster/settings.yml
+printf 'quota-backend-bytes: 9000000000\r\n' >> cluster/settings.yml
+init
+grep -F 'cluster/m2/etcd.conf.yml keeps its own auto-compaction-retention.' printed
+[ "$(grep -h '^auto-compaction-retention' cluster/m?/etcd.conf.yml | cut -d' ' -f2 | xargs)" = '2h 5h 2h' ]
+cp cluster/settings.yml saved
+echo 'name: all' >> cluster/settings.yml
+refused 'each member has its own value'
+echo 'a: [' > cluster/settings.yml
+refused 'settings.yml, line'
+mv saved cluster/settings.yml
+
 init m4=10.0.0.4 --remove=m1
+[ "$(grep -lx 'quota-backend-bytes: 9000000000' cluster/m?/etcd.conf.yml | wc -l)" = 4 ]
+[ "$(tail -n 1 printed)" = '  etcdutl init cluster --revoke=m1' ]
 grep -A1 'On 10.0.0.1, if it still runs' printed | grep ' m1/members /etc/etcd/'
 for n in 1 2 3 4; do
   [ "$(listed cluster/m$n/members)" = 'm2 m3 m4' ]
@@ -55,6 +76,10 @@ fails permits_bootstrap cluster/m5/members
 rm -r cluster/m[1-4]
 init m1=10.0.0.11
 test ! -e cluster/m2
+
+# The certificates of a deleted folder are known, also those from before a renewal.
+init --revoke=m2
+[ "$(openssl crl -inform DER -in cluster/m5/peer-ca.crl -CAfile cluster/m5/peer-ca.pem -text | grep -c 'Serial Number')" = 2 ]
 
 # New addresses for all members are no new cluster.
 rm -r cluster/m[15]

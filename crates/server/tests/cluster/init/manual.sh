@@ -54,6 +54,14 @@ restart_api_server() {
   write_steadily &
   writer=$!
 }
+restart_members() { # NUMBER...
+  local n
+  for n in "$@"; do
+    soon etcdctl member ok-to-stop "m$n"
+    on "10.0.0.$n" 'systemctl restart etcd'
+    soon etcdctl endpoint health
+  done
+}
 echo 'test,admin,admin,system:masters' > tokens
 openssl genrsa -out accounts.key 2048
 
@@ -77,23 +85,20 @@ ln -s cluster pki
 manual security 'etcdutl init pki --new-ca=trust'
 follow_step 1 2 3
 install_api_server_files
-refused 'kube-apiserver at 10.0.0.9 does not trust the new CA yet' --new-ca=issue
-restart_api_server
 manual security 'etcdutl init pki --new-ca=issue'
 follow_step 1 2 3
 install_api_server_files
 refused 'kube-apiserver at 10.0.0.9 is connected with a certificate of the old CA' --new-ca=retire
-restart_api_server
+restart_members 1 2 3
 manual security 'etcdutl init pki --new-ca=retire'
 follow_step 1 2 3
 install_api_server_files
 
-# The API server has to connect again to each member.
-for n in 1 2 3; do
-  soon etcdctl member ok-to-stop m$n
-  on 10.0.0.$n 'systemctl restart etcd'
-  soon etcdctl endpoint health
-done
+echo '== a higher quota'
+# The API server, which still has only the first CA, has to connect again to each member.
+manual machines "echo 'quota-backend-bytes"
+follow
+restart_members 1 2 3
 soon create '"name": "after-the-new-ca"'
 
 echo '== new machines'
@@ -101,6 +106,7 @@ manual members 'etcdutl init cluster m4=10.0.0.4 m5='
 follow
 . cluster/admin/env
 soon has_voters m1 m2 m3 m4 m5 m6
+[ "$(etcdctl endpoint status -w json | grep -o '"dbSizeQuota":8589934592' | wc -l)" = 6 ]
 install_api_server_files
 restart_api_server
 manual members 'etcdutl init cluster --remove=m1,m2,m3'
@@ -109,6 +115,7 @@ follow
 soon has_voters m4 m5 m6
 for n in 1 2 3; do on 10.0.0.$n "$(block members 'sudo systemctl disable')"; done
 manual members 'rm -r cluster/m1'
+follow
 install_api_server_files
 soon create '"name": "on-new-machines"'
 soon etcdctl status

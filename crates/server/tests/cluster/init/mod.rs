@@ -37,6 +37,19 @@ fn clients_get_users_and_each_step_to_a_new_ca_checks_the_previous_one() {
 
 #[test]
 #[ignore = "external: curl, openssl, user namespaces"]
+fn older_folder_gets_its_settings_limits_a_later_client_and_revokes_each_kind_of_name() {
+    run("revocation.sh", &[]);
+}
+
+#[test]
+#[ignore = "nightly: the last release in ETCD_RELEASES"]
+fn nightly_folder_of_the_last_release_gets_its_settings_and_revokes_each_kind_of_name() {
+    let release = Release::Balsa.find().expect("the last release");
+    run("revocation.sh", &[("earlier-etcdutl", &release.etcdutl)]);
+}
+
+#[test]
+#[ignore = "external: curl, openssl, user namespaces"]
 fn folder_without_a_members_file_works_and_is_converted_only_if_it_matches() {
     run("conversion.sh", &[]);
 }
