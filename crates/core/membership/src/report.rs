@@ -94,9 +94,9 @@ pub struct Running {
     /// The terms of the entries that it has in memory, each with its first index among them.
     #[serde(default)]
     pub terms: Vec<(u64, u64)>,
-    /// The size of its database.
+    /// The size of its database without the free pages.
     #[serde(default)]
-    pub size_bytes: u64,
+    pub in_use_bytes: u64,
     /// Its `--quota-backend-bytes`. `None` without a quota, and up to release 0.2.0.
     #[serde(default)]
     pub quota_bytes: Option<u64>,

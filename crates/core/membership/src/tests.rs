@@ -125,8 +125,8 @@ fn table_acts_only_on_evidence() {
     let silent = || Err(Cause::Silent(String::new()));
     let stale = |report: &mut Report| report.list = Some(list(&[7]).to_string());
     let with_quotas = |leader, learner, size| {
-        let view = three().learner(3).with_running(1, |running| running.quota_bytes = leader);
-        view.with_running(3, |running| (running.quota_bytes, running.size_bytes) = (learner, size))
+        let view = three().learner(3).with_running(3, |running| running.quota_bytes = learner);
+        view.with_running(1, |running| (running.quota_bytes, running.in_use_bytes) = (leader, size))
     };
     let rows = [
         (three(), Ok((0, Step::Rest))),

@@ -117,11 +117,12 @@ impl View {
     /// quota like the leader's makes nothing worse, and a full cluster must be able to replace its members.
     pub(crate) fn has_small_quota(&self, learner: &Running) -> bool {
         let Some(quota_bytes) = learner.quota_bytes else { return false };
-        let own = self.members.iter().find(|member| member.id == self.own);
-        let own_quota_bytes = own.and_then(|own| self.running(own)?.quota_bytes);
+        let own = self.members.iter().find(|member| member.id == self.own).and_then(|own| self.running(own));
+        let is_smaller = own.and_then(|own| own.quota_bytes).is_none_or(|own_bytes| quota_bytes < own_bytes);
 
-        let is_smaller = own_quota_bytes.is_none_or(|own_bytes| quota_bytes < own_bytes);
-        is_smaller && learner.size_bytes >= quota_bytes / 100 * QUOTA_FULL_PERCENT
+        // The few entries that the learner may still lack can be large.
+        let data_bytes = own.map_or(0, |own| own.in_use_bytes).max(learner.in_use_bytes);
+        is_smaller && data_bytes >= quota_bytes / 100 * QUOTA_FULL_PERCENT
     }
 
     pub(crate) fn voter(&self, member: &Member) -> Voter {

@@ -36,8 +36,8 @@ pub struct Port {
     pub own_certificate: Option<Certificate>,
     /// Whether a certificate file is configured, but `own_certificate` is `None`.
     pub has_unusable_certificate: bool,
-    /// Whether the port uses TLS without a revocation list. Releases up to 0.2.0 do not tell.
-    pub lacks_revocation_list: bool,
+    /// Whether a revocation list is configured. `None` up to release 0.2.0.
+    pub has_revocation_list: Option<bool>,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]

@@ -125,6 +125,8 @@ pub struct Syncs {
 pub struct SyncLatency {
     pub running_ms: Option<f64>,
     pub last_ms: Option<f64>,
+    /// The longest of those that have ended in the last ten seconds.
+    pub max_of_10_s_ms: Option<f64>,
     pub last_minute: RecentSyncs,
 }
 

@@ -178,7 +178,9 @@ fn millis(duration: Duration) -> f64 {
 
 fn sync_latency(timer: &SyncTimer) -> SyncLatency {
     let recent = timer.last_minute(Instant::now());
+    let latest = timer.within(Duration::from_secs(10), Instant::now());
     SyncLatency {
+        max_of_10_s_ms: (latest.count > 0).then(|| millis(latest.max)),
         running_ms: timer.running().map(millis),
         last_ms: timer.last().map(millis),
         last_minute: RecentSyncs {

@@ -142,9 +142,9 @@ async fn prove_sync(client: &Client, details: &mut Value) -> Result<(), String> 
         *details = details_over_grpc(client).await.ok().flatten().ok_or_else(late)?;
         let health::Page { raft, syncs, .. } = health::Page::deserialize(&*details).unwrap_or_default();
         let is_synced = raft.synced_index >= Some(*due_index.get_or_insert(raft.applied_index));
-        let sync_ms = if is_synced { syncs.wal.last_ms } else { syncs.wal.running_ms };
 
-        if sync_ms > Some(WAL_STALL_MS) {
+        // A disk that stalls now and then must not pass by luck.
+        if syncs.wal.running_ms > Some(WAL_STALL_MS) || syncs.wal.max_of_10_s_ms > Some(WAL_STALL_MS) {
             return Err(late());
         }
         if is_synced {

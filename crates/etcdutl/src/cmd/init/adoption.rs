@@ -39,10 +39,15 @@ pub fn adopt(folder: &mut Folder, plan: &mut Plan, source: &Path) -> Result<Stri
 
     for name in rotation::AUTHORITIES {
         folder.set(&rotation::old_file(name), source.require(&format!("{name}.pem"))?)?;
-        if let Some(list) = source.read_bytes(&lists::file(name))? {
+        if let Some(list) = source.read_bytes(lists::file(name))? {
             folder.set(&format!("ca/{}", lists::file(name)), list)?;
         }
     }
     plan.rotation = Some(Step::Issue);
+    plan.knows_all_certificates = false;
+
+    if let Some(member) = setting(&config, "name").and_then(|name| plan.member(name)) {
+        folder.set(&texts::config_file(member), config.clone())?;
+    }
     Ok(config)
 }

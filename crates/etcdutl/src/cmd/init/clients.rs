@@ -116,7 +116,7 @@ pub fn write(folder: &mut Folder, plan: &Plan) -> Result<()> {
     folder.set(SCRIPT, script + "\netcdctl auth status\nexit $status\n")
 }
 
-fn is_limited(access: &[String]) -> bool {
+pub fn is_limited(access: &[String]) -> bool {
     access.iter().all(|access| access != ROOT_ROLE)
 }
 
@@ -142,9 +142,14 @@ add_user_with_password() { # NAME FILE
     status=1
   fi
 }
-refuse_root() {
-  if etcdctl user get "$1" | grep -qE '^Roles:( .*)? root( |$)'; then
-    echo "The user $1 has the role root, so its prefix does not limit it. Run 'etcdctl user revoke-role $1 root'." >&2
+check_limit() { # NAME NUMBER-OF-PREFIXES
+  roles=$(etcdctl user get "$1" | sed -n 's/^Roles: *//p')
+  permissions=$(etcdctl role get "$1" --write-out=fields | grep -c '^"PermType"' || true)
+  if [ "$roles" != "$1" ]; then
+    echo "The user $1 has the roles $roles, so its prefixes do not limit it. Use 'etcdctl user revoke-role'." >&2
+    status=1
+  elif [ "$permissions" != "$2" ]; then
+    echo "The role $1 has other permissions than its prefixes. Run 'etcdctl role delete $1' and this script." >&2
     status=1
   fi
 }
@@ -195,7 +200,7 @@ fn grants(name: &str, access: &[String]) -> String {
         lines += &format!("etcdctl user grant-role {name} {name}\n");
     }
     if is_limited(access) {
-        lines += &format!("refuse_root {name}\n");
+        lines += &format!("check_limit {name} {}\n", access.len());
     }
     lines
 }
@@ -244,14 +249,15 @@ fn namespace_lines(name: &str, access: &[String], earlier: &str) -> String {
     )
 }
 
-/// Returns the prefix without a scope. It ends with one below Patroni's default namespace, and for a name like `patroni-shop`.
+/// Returns the prefix without a scope. It ends with one below Patroni's default namespace, or if the client is named after it.
 fn namespace_of<'a>(name: &str, prefix: &'a str) -> &'a str {
     const DEFAULT: &str = "/service/";
-    match prefix.trim_end_matches('/').rfind('/') {
-        _ if prefix.starts_with(DEFAULT) => DEFAULT,
-        Some(last_slash @ 1..) if name.contains('-') => &prefix[..=last_slash],
-        _ => prefix,
+    if prefix.starts_with(DEFAULT) {
+        return DEFAULT;
     }
+    let scope = name.strip_prefix("patroni-");
+    let namespace = scope.and_then(|scope| prefix.trim_end_matches('/').strip_suffix(scope));
+    namespace.filter(|namespace| namespace.ends_with('/') && *namespace != "/").unwrap_or(prefix)
 }
 
 #[cfg(test)]
@@ -264,7 +270,7 @@ mod tests {
             ("patroni", "/service/shop/", "/service/"),
             ("patroni", "/pg/", "/pg/"),
             ("patroni", "/db/pg/", "/db/pg/"),
-            ("patroni-shop", "/pg/", "/pg/"),
+            ("patroni-shop", "/db/pg/", "/db/pg/"),
             ("patroni-shop", "/pg/shop/", "/pg/"),
             ("patroni-shop", "/db/pg/shop", "/db/pg/"),
         ] {

@@ -81,19 +81,11 @@ pub fn record(folder: &mut Folder, plan: &Plan) -> Result<()> {
     Ok(())
 }
 
-/// Returns all known certificates of `owner`, and whether the last one is known to be among them.
-pub fn of(folder: &Folder, owner: &str) -> Result<(Vec<Issued>, bool)> {
-    let in_dir = |dir| -> Result<Vec<Issued>> {
-        let texts =
-            folder.list(dir)?.into_iter().map(|name| folder.require(&name)).collect::<Result<Vec<_>>>()?;
-        Ok(texts
-            .iter()
-            .filter_map(|text| Issued::parse(text))
-            .filter(|issued| issued.owner == owner)
-            .collect())
-    };
-    let mut all = in_dir(DIR)?;
-    let is_complete = !all.is_empty();
-    all.extend(in_dir(REPLACED_DIR)?);
-    Ok((all, is_complete))
+/// Returns all known certificates of `owner`.
+pub fn of(folder: &Folder, owner: &str) -> Result<Vec<Issued>> {
+    let mut found = Vec::new();
+    for path in folder.list(DIR)?.into_iter().chain(folder.list(REPLACED_DIR)?) {
+        found.extend(Issued::parse(&folder.require(&path)?).filter(|issued| issued.owner == owner));
+    }
+    Ok(found)
 }

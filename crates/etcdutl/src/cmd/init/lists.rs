@@ -6,7 +6,7 @@ use x509_parser::pem::Pem;
 
 use super::issued::Issued;
 use super::pki::Authority;
-use super::rotation::AUTHORITIES;
+use super::rotation::{AUTHORITIES, CLIENT_CA};
 use super::yaml_file::{Key, TLS_SECTIONS, YamlFile};
 use super::{Folder, Plan, Result, texts};
 
@@ -14,8 +14,8 @@ use super::{Folder, Plan, Result, texts};
 const FOREIGN_FILE: &str = "revoked.crl";
 
 /// Returns the name of an authority's list, in `ca` and in the folder of each member.
-pub fn file(authority: &str) -> String {
-    format!("{authority}.crl")
+pub fn file(authority: &str) -> &'static str {
+    if authority == CLIENT_CA { "revoked-clients.crl" } else { "revoked-peers.crl" }
 }
 
 /// Adds `revoked` to the list of `authority`, and gives the list to the members whose configuration names it.

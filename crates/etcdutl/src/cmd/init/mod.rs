@@ -166,6 +166,8 @@ fn init(flags: &Flags, dir: &Path, members: &[Bytes]) -> Result<()> {
     forgotten.iter().filter(|name| *name != ADMIN).try_for_each(|name| before.forget(name, dir))?;
     flags.list("remove").iter().try_for_each(|name| before.remove(name))?;
     before.removed.retain(|member| dir.join(&member.name).exists());
+    let members_before = before.members.clone();
+    before.revoking.retain(|name| name == ADMIN || members_before.iter().any(|member| member.name == *name));
     let revocation =
         revocation::prepare(&mut folder, &mut before, &flags.list("revoke"), flags.is_on("force"))?;
 

@@ -36,6 +36,9 @@ pub struct Plan {
     /// The names that `--revoke` has given new keys, and whose earlier certificates are still valid.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub revoking: Vec<String>,
+    /// Whether `ca/issued` has all valid certificates. An earlier release and a lost directory have left no copies.
+    #[serde(default)]
+    pub knows_all_certificates: bool,
     /// The text of `settings.yml` as the last run has applied it. `None` in a directory of an earlier release.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub applied_settings: Option<String>,
@@ -135,6 +138,7 @@ impl Plan {
             days: None,
             rotation: None,
             revoking: Vec::new(),
+            knows_all_certificates: true,
             applied_settings: None,
         }
     }

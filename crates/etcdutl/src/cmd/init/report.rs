@@ -60,6 +60,7 @@ pub fn rotation(dir: &Path, step: Step, cross_signed_until: Option<SystemTime>) 
 pub fn adoption(dir: &Path, plan: &Plan) -> String {
     let mut text = format!(
         "Rebuilt {} with new CAs. Its {} has the settings of that member, and the members keep their {CONFIG_FILE}.\n\
+         If another member has settings of its own, put its {CONFIG_FILE} into its folder.\n\
          {INSTALL_AUTHORITIES}Without the key of the old CA, clients need the new file. Restart {CLIENTS_THAT_KEEP_THE_CA}.\n\
          Go on only when all have these files.\n{INSTALL_CERTIFICATES}{}",
         shell_word(dir),
@@ -144,7 +145,7 @@ impl Run<'_> {
         let has_changed = |member: &&Member| self.changed.contains(&config_file(member));
         let members = self.plan.members.iter().filter(has_changed);
         let folders = BTreeMap::from_iter(members.map(|member| (member.name.as_str(), vec![CONFIG_FILE])));
-        let lines = self.installation(&folders);
+        let lines = [self.settings(), self.installation(&folders)].concat();
         if lines.is_empty() { String::new() } else { lines.join("\n") + "\n\n" }
     }
 
@@ -160,7 +161,7 @@ impl Run<'_> {
                 "{path} has the settings of all members. To change them, edit it, and run init again."
             ));
         }
-        if self.has_written_settings() && self.is_first() {
+        if self.has_written_settings() && self.plan.applied_settings.as_deref() == Some(settings::DEFAULTS) {
             lines.push(
                 "It has these limits:\n  \
                  the database may use 2 GiB, unless you set quota-backend-bytes\n  \
@@ -340,9 +341,14 @@ impl Run<'_> {
                 )
             });
         }
+        for (name, access) in &self.plan.access {
+            if access.len() > 1 && !clients::is_limited(access) {
+                lines.push(format!("Warning: {name} has the role root, so its prefix does not limit it."));
+            }
+        }
         for name in self.stored.access.keys().filter(|name| !self.plan.access.contains_key(*name)) {
             lines.push(format!(
-                "The user {name} keeps its access until you run 'etcdctl user delete {name}'."
+                "The user {name} keeps its access until you run 'etcdctl user delete {name}'. Delete its role too, if it has one."
             ));
         }
 
@@ -386,6 +392,11 @@ impl Run<'_> {
             lines.push(format!(
                 "Keep {} safe, and off the members: it can issue certificates.",
                 shell_word(self.dir)
+            ));
+        }
+        for name in self.plan.revoking.iter().filter(|name| self.stored.revoking.contains(name)) {
+            lines.push(format!(
+                "The earlier certificates of {name} are still valid; end them with --revoke={name}."
             ));
         }
         if self.before.backup_url != self.plan.backup_url {

@@ -48,23 +48,25 @@ pub fn prepare(
         revocation.notes.insert(0, format!("Warning: --force revokes them anyway:\n{}", details.trim_end()));
     }
     revocation.notes.extend(members_without_lists(plan, &answers));
+    if !plan.knows_all_certificates {
+        revocation.notes.push(
+            "Warning: this directory is from an earlier release, or was rebuilt. If a certificate of that name was deleted or \
+             lost before, it is not known, and stays valid. Only --new-ca ends it."
+                .into(),
+        );
+    }
     Ok(revocation)
 }
 
 impl Revocation {
     fn add(&mut self, folder: &mut Folder, plan: &mut Plan, name: &str, answers: &[Answer]) -> Result<()> {
-        let (mut certificates, is_complete) = issued::of(folder, name)?;
+        let mut certificates = issued::of(folder, name)?;
         if certificates.is_empty() {
             return Err(format!(
                 "this directory knows no certificate of {name:?}; correct --revoke. If an earlier release has issued it, and \
                  its folder is deleted, only --new-ca ends it"
             )
             .into());
-        }
-        if !is_complete {
-            self.notes.push(format!(
-                "Warning: the folder of {name} is deleted, so its last certificates are not known. Only --new-ca ends those."
-            ));
         }
         if plan.clients.iter().any(|client| client == name) {
             delete_client(folder, plan, name);
@@ -95,13 +97,24 @@ impl Revocation {
                 None => use_by_root(plan, answers, &earlier),
             });
         } else if was_member {
-            self.check_removal(name, answers);
+            let is_told = answers.iter().any(|answer| matches!(answer, Answer::Report(..)));
+            if is_told {
+                self.check_removal(name, answers);
+            } else {
+                // The leaving members may still be the whole cluster.
+                self.check_removal(name, &running::ask(folder, &plan.removed)?);
+            }
             delete_member_secrets(folder, name);
         }
 
         self.certificates.extend(certificates);
         let which = if is_needed { "earlier certificates" } else { "certificates" };
         self.notes.push(format!("The {which} of {name} end on each member that has the new lists."));
+        if is_needed {
+            self.notes.push(format!(
+                "{name} keeps the keys of the first run. If those have leaked too, begin again."
+            ));
+        }
         if was_member || name == ADMIN {
             self.notes.extend(other_secrets(folder, plan, name)?);
         }
@@ -195,19 +208,22 @@ fn cannot_tell(name: &str) -> String {
     format!("{name} does not report serial numbers, like Go etcd and Balsa up to 0.2.0; check it yourself")
 }
 
+/// Names the members that may not read the lists.
 fn members_without_lists(plan: &Plan, answers: &[Answer]) -> Option<String> {
-    let lacks_list = |answer: &Answer| match answer {
+    let has_lists = |answer: &Answer| match answer {
         Answer::Report(report, _) => {
-            report.clients.lacks_revocation_list || report.peers.lacks_revocation_list
+            Some(report.clients.has_revocation_list? && report.peers.has_revocation_list?)
         }
-        _ => false,
+        _ => None,
     };
-    let members = plan.members.iter().zip(answers).filter(|(_, answer)| lacks_list(answer));
+    // The members of a directory that this release has created have had the lists from their start.
+    let is_doubtful = |answer: &Answer| !has_lists(answer).unwrap_or(plan.knows_all_certificates);
+    let members = plan.members.iter().zip(answers).filter(|(_, answer)| is_doubtful(answer));
     let names = Vec::from_iter(members.map(|(member, _)| member.name.as_str())).join(", ");
     (!names.is_empty()).then(|| {
         format!(
-            "Warning: these members run without revocation lists: {names}. They accept revoked certificates until you install \
-             their etcd.conf.yml, ca.crl and peer-ca.crl, and restart them one at a time."
+            "Warning: these members do not confirm that they read the lists: {names}. A member accepts revoked certificates \
+             until it has restarted with the etcd.conf.yml and both lists of its folder."
         )
     })
 }

@@ -103,6 +103,9 @@ pub fn finish(folder: &mut Folder, plan: &mut Plan) -> Result<()> {
     }
     if step == Step::Retire {
         plan.rotation = None;
+        // Only the certificates since the step `issue` are left.
+        plan.revoking.clear();
+        plan.knows_all_certificates = true;
     }
     Ok(())
 }

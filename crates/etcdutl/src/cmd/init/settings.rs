@@ -6,7 +6,7 @@ use super::{Folder, Member, Plan, Result, texts};
 
 pub const FILE: &str = "settings.yml";
 
-const DEFAULTS: &str = r#"# Settings of all members. The keys are the flags of `etcd --help`.
+pub const DEFAULTS: &str = r#"# Settings of all members. The keys are the flags of `etcd --help`.
 # After a change, run `etcdutl init` with this folder. It writes them into each member's etcd.conf.yml.
 
 # The database may use 2 GiB, unless you set more:
@@ -26,20 +26,16 @@ prefix-quota: ["/registry/**/=25%"]
 /// Keys whose values differ between any two members.
 const IDENTITY: [&str; 3] = ["name", "advertise-client-urls", "initial-advertise-peer-urls"];
 
-/// Returns whether a key may concern one machine or one start, although all members have the same value.
+/// Keys that may describe one machine. They are shared only if several members have the same value.
+const OF_A_MACHINE: [&str; 5] =
+    ["data-dir", "wal-dir", "listen-metrics-urls", "listen-client-http-urls", "avoid-leadership"];
+
+/// Returns whether a key concerns one member or one start, even if all members have the same value.
 fn is_local(key: &Key) -> bool {
-    const LOCAL: [&str; 7] = [
-        "data-dir",
-        "wal-dir",
-        "auto-bootstrap",
-        "avoid-leadership",
-        "force-new-cluster",
-        "update-peer-urls",
-        "members-file",
-    ];
+    const LOCAL: [&str; 5] =
+        ["listen-client-urls", "listen-peer-urls", "auto-bootstrap", "force-new-cluster", "update-peer-urls"];
     let name = key.name.as_str();
-    let has_local_prefix = name.starts_with("listen-") || name.starts_with("initial-cluster");
-    IDENTITY.contains(&name) || LOCAL.contains(&name) || has_local_prefix
+    IDENTITY.contains(&name) || LOCAL.contains(&name) || name.starts_with("initial-cluster")
 }
 
 pub struct Settings {
@@ -53,27 +49,36 @@ impl Settings {
     pub fn open(folder: &mut Folder, plan: &mut Plan, existing: &[String]) -> Result<Settings> {
         let path = folder.path(FILE);
         let invalid = |error: String| format!("{}, {error}", path.display());
-        let text = match (folder.read_bytes(FILE)?, &plan.applied_settings) {
-            (Some(bytes), _) => golang::yaml::decode(bytes)
-                .map_err(|error| invalid(format!("line {}: {}", error.line, error.reason)))?,
-            (None, applied) => {
-                let text = match applied {
-                    Some(applied) => applied.clone(),
-                    None => common_settings(folder, plan, existing)?,
-                };
-                folder.set(FILE, text.clone())?;
-                text
-            }
+        let decode = |bytes| {
+            golang::yaml::decode(bytes).map_err(|error| format!("line {}: {}", error.line, error.reason))
         };
+        let written = folder.read_bytes(FILE)?.map(decode).transpose().map_err(invalid)?;
+        let applied_text = match &plan.applied_settings {
+            Some(applied) => applied.clone(),
+            None => common_settings(folder, plan, existing)?,
+        };
+        let applied = YamlFile::parse(&applied_text).unwrap_or_default();
 
+        let text = match &written {
+            None => applied_text,
+            // In a directory of an earlier release, the operator has begun the file with only a change.
+            Some(text) if plan.applied_settings.is_none() && !existing.is_empty() => {
+                with_missing_keys(text, &applied).map_err(invalid)?
+            }
+            Some(text) => text.clone(),
+        };
         let current = YamlFile::parse(&text).map_err(invalid)?;
         if let Some(key) = current.keys().into_iter().find(|key| IDENTITY.contains(&&*key.name)) {
             return Err(
                 invalid(format!("{key}: each member has its own value; remove it from this file")).into()
             );
         }
-        let applied = plan.applied_settings.replace(text).and_then(|applied| YamlFile::parse(&applied).ok());
-        Ok(Settings { applied: applied.unwrap_or_else(|| current.clone()), current })
+
+        if written.as_ref() != Some(&text) {
+            folder.set(FILE, text.clone())?;
+        }
+        plan.applied_settings = Some(text);
+        Ok(Settings { current, applied })
     }
 
     /// Returns the configuration of a new member. `generated` is that without the settings.
@@ -121,6 +126,16 @@ impl Settings {
     }
 }
 
+fn with_missing_keys(text: &str, source: &YamlFile) -> std::result::Result<String, String> {
+    let mut file = YamlFile::parse(text)?;
+    for key in source.keys() {
+        if file.get(key).is_none() {
+            file.copy(key, source)?;
+        }
+    }
+    Ok(file.text())
+}
+
 /// Returns the defaults, changed wherever all `existing` configurations agree on another value.
 fn common_settings(folder: &Folder, plan: &Plan, existing: &[String]) -> Result<String> {
     let configs = Vec::from_iter(existing.iter().filter_map(|config| YamlFile::parse(config).ok()));
@@ -134,7 +149,8 @@ fn common_settings(folder: &Folder, plan: &Plan, existing: &[String]) -> Result<
     for key in [defaults.keys(), first.keys()].concat() {
         let is_common = configs.iter().all(|config| config.get(key) == first.get(key));
         let is_generated = first.get(key).is_some() && first.get(key) == generated.get(key);
-        if is_common && !is_generated && !is_local(key) {
+        let is_of_one_machine = configs.len() == 1 && OF_A_MACHINE.contains(&&*key.name);
+        if is_common && !is_generated && !is_local(key) && !is_of_one_machine {
             // A key that cannot be copied stays in the members' files, and the output names it.
             let _ = settings.copy(key, first);
         }
@@ -170,7 +186,7 @@ mod tests {
             ("", "a: 2", "a: 9\n", "a: 9\n", "a"),
             ("", "g: 2", "g: 0\n", "g: 2\n", ""),
             ("g: 2", "", "g: 2\n", "g: 0\n", ""),
-            ("", "", "wal-dir: /w\nb: 1\n", "wal-dir: /w\nb: 1\n", "b"),
+            ("", "", "name: m\nb: 1\n", "name: m\nb: 1\n", "b"),
         ] {
             let settings = settings(applied, current);
             let updated = settings.update(config.into(), GENERATED).unwrap();

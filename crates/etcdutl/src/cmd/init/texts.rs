@@ -98,13 +98,13 @@ client-transport-security:
   key-file: /etc/etcd/server.key
   trusted-ca-file: /etc/etcd/ca.pem
   client-cert-auth: true
-  crl-file: /etc/etcd/ca.crl
+  crl-file: /etc/etcd/revoked-clients.crl
 peer-transport-security:
   cert-file: /etc/etcd/peer.pem
   key-file: /etc/etcd/peer.key
   trusted-ca-file: /etc/etcd/peer-ca.pem
   client-cert-auth: true
-  crl-file: /etc/etcd/peer-ca.crl
+  crl-file: /etc/etcd/revoked-peers.crl
 "#
     )
 }

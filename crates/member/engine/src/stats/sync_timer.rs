@@ -116,7 +116,7 @@ impl SyncTimer {
     }
 
     /// Returns the syncs that have ended in the `period` before `now`, which is at most a minute.
-    pub(super) fn within(&self, period: Duration, now: Instant) -> Durations {
+    pub fn within(&self, period: Duration, now: Instant) -> Durations {
         let state = self.0.lock();
         let recent = state.recent.iter().filter(|(first_end, _)| now.duration_since(*first_end) < period);
         recent.fold(Durations::default(), |all, (_, syncs)| all.merge(*syncs))

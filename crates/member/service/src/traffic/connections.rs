@@ -29,7 +29,7 @@ pub fn report(engine: &Engine, asking: Remote) -> Report {
             trusted_key_ids: tls::key_ids(&files.trusted_ca_file),
             own_certificate: own.as_ref().map(certificate),
             has_unusable_certificate: own.is_none() && !files.cert_file.is_empty(),
-            lacks_revocation_list: files.crl_file.is_empty() && !files.cert_file.is_empty(),
+            has_revocation_list: Some(!files.crl_file.is_empty()),
         }
     };
     Report { clients: port(Side::Client), peers: port(Side::Peer) }

@@ -275,7 +275,7 @@ impl Members {
                 first_request: data_status.first_request,
             },
             terms: status.terms.iter().map(|(term, first_index)| (term.0, first_index.0)).collect(),
-            size_bytes: engine.store().size_bytes(),
+            in_use_bytes: engine.store().reported_sizes().1,
             quota_bytes: engine.store().quota().configured_bytes,
         };
         let list = self.list.lock().as_ref().map(List::to_string);

@@ -38,6 +38,10 @@ fails post kv/put "{\"key\": \"$(printf /app/a | base64)\"}" "$token"
 etcdctl user grant-role app root
 fails cluster/admin/users.sh
 etcdctl user revoke-role app root
+etcdctl role grant-permission app read / --prefix
+fails cluster/admin/users.sh
+etcdctl role delete app
+cluster/admin/users.sh
 
 (. cluster/clients/app/env && exec etcdctl watch /app/key > /dev/null) &
 watch=$!

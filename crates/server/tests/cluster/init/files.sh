@@ -79,7 +79,7 @@ test ! -e cluster/m2
 
 # The certificates of a deleted folder are known, also those from before a renewal.
 init --revoke=m2
-[ "$(openssl crl -inform DER -in cluster/m5/peer-ca.crl -CAfile cluster/m5/peer-ca.pem -text | grep -c 'Serial Number')" = 2 ]
+[ "$(openssl crl -inform DER -in cluster/m5/revoked-peers.crl -CAfile cluster/m5/peer-ca.pem -text | grep -c 'Serial Number')" = 2 ]
 
 # New addresses for all members are no new cluster.
 rm -r cluster/m[15]

@@ -17,7 +17,7 @@ if command -v earlier-etcdutl; then
 else
   init m1=10.0.0.1 m2=10.0.0.2 m3=10.0.0.3 --client=plain
   sed -i /crl-file/d cluster/m?/etcd.conf.yml
-  sed -i 's/"applied_settings"/"ignored"/' cluster/cluster.json
+  sed -i 's/"applied_settings"/"ignored"/; /knows_all/d' cluster/cluster.json
   rm -r cluster/settings.yml cluster/*/*.crl cluster/ca/issued
 fi
 for n in 1 2 3; do
@@ -30,6 +30,14 @@ soon etcdctl put /secret value
 fails grep 'not recommended' hosts/*/etcd.log
 
 echo '== a later client'
+# A file that the operator begins gets the settings that the members have.
+cp -r cluster begun
+echo 'max-txn-ops: 256' >> begun/settings.yml
+etcdutl init begun m4=10.0.0.4
+for line in 'max-txn-ops: 256' 'quota-backend-bytes: 3000000000' 'auto-repair: true'; do
+  [ "$(grep -lx "$line" begun/m?/etcd.conf.yml | wc -l)" = 4 ]
+done
+
 cp cluster/m1/etcd.conf.yml first.yml
 init --client=app:/app/
 grep -x 'quota-backend-bytes: 3000000000' cluster/settings.yml
@@ -54,6 +62,7 @@ cp -r cluster/clients/app second-app
 on 10.0.0.2 'echo "log-level: warn" >> /etc/etcd/etcd.conf.yml'
 init --revoke=app
 grep 'rolling restart' printed
+grep 'it is not known, and stays valid' printed
 test ! -e cluster/clients/app
 follow > shown
 grep '< log-level: warn' shown
@@ -69,7 +78,7 @@ refused 'm2 does not use its new peer.pem' --revoke=m2
 follow
 reaches stolen/peer 2380 peer-ca
 soon init --revoke=m2
-fails grep -e 'rolling restart' -e 'without revocation lists' printed
+fails grep -e 'rolling restart' -e 'do not confirm' printed
 follow
 soon fails reaches stolen/peer 2380 peer-ca
 fails reaches stolen/server 2379 ca

@@ -232,7 +232,7 @@ impl World {
                 first_request: data_status.first_request,
             },
             terms: raft.terms().iter().map(|(term, first_index)| (term.0, first_index.0)).collect(),
-            size_bytes: process.store().reader().size_bytes(),
+            in_use_bytes: process.store().reader().reported_sizes().1,
             quota_bytes: process.store().reader().quota().configured_bytes,
         };
         let list = own.file.parse().map(|list| list.to_string());
