@@ -19,6 +19,8 @@ const ANSWER_TIME: Duration = Duration::from_millis(2700);
 /// The share of that time for a login, which waits in vain if the cluster has no leader.
 const LOGIN_SHARE: f64 = 0.5;
 
+pub const DISTANCE_HINT: &str = "If the members are distant or busy, set a longer --command-timeout.";
+
 /// Flag of the commands that read metrics.
 pub const METRICS_URL: Flag = flag(
     "metrics-url",

@@ -77,6 +77,17 @@ impl Report {
         Top::sum(&Vec::from_iter(responses.flat_map(|responses| &responses.load)))
     }
 
+    /// Returns whether a member has not answered in time.
+    pub fn has_timeouts(&self) -> bool {
+        self.members.iter().any(|member| match &member.responses {
+            Ok(responses) => {
+                let read_error = responses.reads.as_ref().and_then(|reads| reads.error.as_deref());
+                responses.is_health_unknown || read_error == Some(members::TIMEOUT)
+            }
+            Err(error) => error.is_timeout(),
+        })
+    }
+
     /// Returns whether a member has answered linearizable reads, which proves a quorum.
     pub(crate) fn serves_reads(&self) -> bool {
         let mut reads =

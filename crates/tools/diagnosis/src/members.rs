@@ -14,6 +14,8 @@ use crate::{balancer, deadline};
 
 /// Time after which a command with a deadline goes on beside the members that have not answered yet.
 pub(crate) const PATIENCE: Duration = Duration::from_millis(500);
+/// The [`reason`] of a call without an answer.
+pub(crate) const TIMEOUT: &str = "timeout";
 const OPEN_ATTEMPTS: usize = 3;
 
 /// A member and how to reach it.
@@ -41,7 +43,7 @@ pub fn is_unavailable(error: &Error) -> bool {
 /// Returns the text of an error without the prefixes of gRPC.
 pub fn reason(error: &Error) -> String {
     if matches!(error, Error::Deadline) {
-        return "timeout".to_owned();
+        return TIMEOUT.to_owned();
     }
     let text = error.to_string();
     if text == "etcdserver: user name is empty" {
@@ -245,25 +247,29 @@ pub(crate) async fn strays(client: &Client, targets: &[Target]) -> Vec<(String, 
 
 async fn open(client: Client, endpoint: String) -> Result<Answer, QueryError> {
     let mut attempts = 1;
-    let (client, status) = loop {
-        let client = client.for_endpoint(&endpoint);
-        match first_status(&client).await {
+    loop {
+        match introduce(client.for_endpoint(&endpoint)).await {
             // A balancer may have chosen a member that is down.
             Err(error) if !error.is_response() && !error.is_timeout() && attempts < OPEN_ATTEMPTS => {
                 attempts += 1
             }
-            status => break (client, status?),
+            answer => return answer,
         }
+    }
+}
+
+/// Asks for the status and the members at once, which saves a round trip.
+async fn introduce(client: Client) -> Result<Answer, QueryError> {
+    // Without a leader, a linearizable list is not available.
+    let list = client.member_list(MemberListRequest { linearizable: false });
+    let list = list.map(|list| list.map(|list| list.members).map_err(|error| reason(&error))).shared();
+    let status = tokio::select! {
+        status = first_status(&client) => status?,
+        never = list.clone().then(|_| std::future::pending()) => never,
     };
 
-    let members = if status.is_learner {
-        Err("a learner does not list them".to_owned())
-    } else {
-        // Without a leader, a linearizable list is not available.
-        let list = client.member_list(MemberListRequest { linearizable: false }).await;
-        list.map(|list| list.members).map_err(|error| reason(&error))
-    };
-    Ok(Answer { id: status.header.unwrap_or_default().member_id, client, members })
+    let members = if status.is_learner { Err("a learner does not list them".to_owned()) } else { list.await };
+    Ok(Answer { id: status.header.unwrap_or_default().member_id, client: client.clone(), members })
 }
 
 /// Returns the given endpoints that lead to several members.
@@ -403,10 +409,10 @@ pub(crate) async fn identify(client: &Client) -> Result<u64, QueryError> {
     Ok(first_status(client).await?.header.unwrap_or_default().member_id)
 }
 
-/// A call alone would retry a refused connection until its timeout, and hide the cause.
+/// The check runs beside the call, which would retry a refused connection until its timeout, and hide the cause.
 async fn first_status(client: &Client) -> Result<StatusResponse, QueryError> {
-    client.check_connection().await?;
-    Ok(client.status(StatusRequest {}).await?)
+    let ((), status) = tokio::try_join!(biased; client.check_connection(), client.status(StatusRequest {}))?;
+    Ok(status)
 }
 
 /// Returns the metrics of each member: from the pages at `urls`, or from the client URLs if there are none.

@@ -181,9 +181,13 @@ async fn page(client: &Client, id: u64, path: &str) -> (String, Option<f64>) {
 /// Sends a request [`PROBES`] times, or until it fails.
 async fn probe<F: Future<Output = Result<(), Error>>>(client: &Client, request: impl Fn() -> F) -> Latency {
     let first_start = Instant::now();
-    let has_time = || client.deadline().is_none() || first_start.elapsed() < PROBING_TIME_MAX;
+    // A probe that the deadline cuts off would count as failed.
+    let has_time = || {
+        let used = first_start.elapsed();
+        deadline::time_left(client).is_none_or(|left| used < PROBING_TIME_MAX.min(left / 4))
+    };
     let mut latency = Latency::default();
-    while latency.took.len() < PROBES && latency.error.is_none() && has_time() {
+    while latency.error.is_none() && (latency.took.is_empty() || latency.took.len() < PROBES && has_time()) {
         let start = Instant::now();
         match request().await {
             Ok(()) => latency.took.push(start.elapsed()),

@@ -50,6 +50,9 @@ async fn status(mut call: Call) -> Result<(), Failure> {
         println!("{}", overview.json()?);
     } else {
         lines(&overview).iter().for_each(|line| println!("{}", printable(line)));
+        if report.has_timeouts() {
+            println!("\nNot all answers came in time. {}", members::DISTANCE_HINT);
+        }
     }
     let is_critical = found.iter().any(|finding| finding.severity == Severity::Critical);
     if is_critical { Err(Failure::silent(code::GENERAL)) } else { Ok(()) }

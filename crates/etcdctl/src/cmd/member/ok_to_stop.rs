@@ -79,7 +79,8 @@ async fn run(mut call: Call) -> Result<(), Failure> {
         let causes = targets
             .iter()
             .filter_map(|target| Some(format!(" ({}: {})", target.endpoint, target.client.as_ref().err()?)));
-        return Err(unchecked(&format!("cannot list the members: {error}{}", String::from_iter(causes))));
+        let failure = unchecked(&format!("cannot list the members: {error}{}", String::from_iter(causes)));
+        return Err(if report.has_timeouts() { failure.with_hint(members::DISTANCE_HINT) } else { failure });
     }
 
     let committed = committed_members(&client, &targets, &report).await;
@@ -112,7 +113,17 @@ async fn run(mut call: Call) -> Result<(), Failure> {
     }
     let Some(obstacle) = verdict.obstacle else { return Ok(()) };
     let text = format!("{} is not OK to stop: {obstacle}", label(member));
-    Err(Failure::new(code::GENERAL, printable(&text)))
+    let failure = Failure::new(code::GENERAL, printable(&text));
+    let has_late_sync = report
+        .members
+        .iter()
+        .flat_map(|member| &member.responses)
+        .any(|voter| matches!(voter.sync, Some(Err(_))));
+    Err(if report.has_timeouts() || has_late_sync {
+        failure.with_hint(members::DISTANCE_HINT)
+    } else {
+        failure
+    })
 }
 
 fn unchecked(reason: &str) -> Failure {

@@ -161,7 +161,11 @@ list_the_rest() { # CLIENT...
   printf '%s\n' "$connections" | sed '1d; /^$/,$d' | while read -r user host _; do
     case " root $* " in
       *" $user "*) ;;
-      *) printf '  %s at %s is connected, and is no client of this folder\n' "$user" "$host" ;;
+      *) if [ "$user" = - ]; then
+           printf '  a client without a user name is connected from %s\n' "$host"
+           continue
+         fi
+         printf '  %s at %s is connected, and is no client of this folder\n' "$user" "$host" ;;
     esac
   done
 }

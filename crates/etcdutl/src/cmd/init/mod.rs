@@ -220,13 +220,13 @@ fn init(flags: &Flags, dir: &Path, members: &[Bytes]) -> Result<()> {
     change.write_users(&mut folder, &clients, is_admin_new)?;
     clients::write(&mut folder, &plan)?;
     issued::record(&mut folder, &plan)?;
+    let mut warnings = [settings.warnings(), change.missing_files(&folder)?].concat();
     rotation::finish(&mut folder, &mut plan)?;
 
     let removed = flags.list("remove");
-    let mut warnings = Vec::new();
     let mut last_steps = revocation.notes;
     if !removed.is_empty() {
-        warnings = running::stranded_clients(&folder, &plan, &removed)?;
+        warnings.extend(running::stranded_clients(&folder, &plan, &removed)?);
         last_steps.push(report::revocation_step(dir, &removed));
     }
 
@@ -339,6 +339,22 @@ impl Change<'_> {
         }
         own_keys.retain(|_, keys| !keys.is_empty());
         Ok(own_keys)
+    }
+
+    /// Names the files that the configuration of a new member expects beside it, and that `init` does not write.
+    fn missing_files(&self, folder: &Folder) -> Result<Vec<String>> {
+        let mut warnings = Vec::new();
+        for member in self.plan.members.iter().filter(|member| self.before.member(&member.name).is_none()) {
+            let name = &member.name;
+            for file in texts::required_files(&folder.require(&texts::config_file(member))?) {
+                if folder.read_bytes(&format!("{name}/{file}"))?.is_none() {
+                    warnings.push(format!(
+                        "Warning: {name} also needs /etc/etcd/{file}; put that file into its folder."
+                    ));
+                }
+            }
+        }
+        Ok(warnings)
     }
 
     /// Adds the keys that a configuration of an earlier run lacks.

@@ -219,8 +219,10 @@ impl Run<'_> {
         if has_changed_settings {
             lines.push(
                 "diff shows what changes on the machine, and the old file stays as etcd.conf.yml~. If it shows an edit that you\n\
-                 need, make that in this folder, and run init again. The new settings need a rolling restart: restart one member\n\
-                 at a time, each after 'etcdctl member ok-to-stop NAME' has succeeded. With fewer than three, skip that check."
+                 need, make that in this folder, and run init again. init does not check the settings, so run this on a machine,\n\
+                 and read its warnings: sudo -u etcd etcd --config-file=/etc/etcd/etcd.conf.yml --check-config\n\
+                 The new settings need a rolling restart: restart one member at a time, each after\n\
+                 'etcdctl member ok-to-stop NAME' has succeeded. With fewer than three members, skip that check."
                     .into(),
             );
         } else if !lines.is_empty() && !self.is_first() {

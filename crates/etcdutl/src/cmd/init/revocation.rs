@@ -2,6 +2,8 @@
 //!
 //! The cluster cannot do without a current member or `root`. These get new keys in a first run. A second run revokes their
 //! earlier certificates, once those are out of use.
+use std::collections::BTreeSet;
+
 use super::issued::{self, Issued};
 use super::running::{self, Answer};
 use super::texts::{ROOT_PASSWORD_FILE, shell_word};
@@ -31,7 +33,7 @@ pub fn prepare(
         return Ok(revocation);
     }
     let answers = running::ask(folder, &plan.members)?;
-    for name in names {
+    for name in BTreeSet::from_iter(names) {
         revocation.add(folder, plan, name, &answers)?;
     }
 
@@ -214,7 +216,9 @@ fn members_without_lists(plan: &Plan, answers: &[Answer]) -> Option<String> {
         Answer::Report(report, _) => {
             Some(report.clients.has_revocation_list? && report.peers.has_revocation_list?)
         }
-        _ => None,
+        // Go etcd ignores the key in its configuration file.
+        Answer::NoReport => Some(false),
+        Answer::Refused(_) | Answer::Unreachable(_) => None,
     };
     // The members of a directory that this release has created have had the lists from their start.
     let is_doubtful = |answer: &Answer| !has_lists(answer).unwrap_or(plan.knows_all_certificates);
@@ -223,7 +227,8 @@ fn members_without_lists(plan: &Plan, answers: &[Answer]) -> Option<String> {
     (!names.is_empty()).then(|| {
         format!(
             "Warning: these members do not confirm that they read the lists: {names}. A member accepts revoked certificates \
-             until it has restarted with the etcd.conf.yml and both lists of its folder."
+             until it has restarted with the etcd.conf.yml and both lists of its folder. Go etcd needs the flags \
+             --client-crl-file and --peer-crl-file instead."
         )
     })
 }

@@ -81,6 +81,13 @@ impl Settings {
         Ok(Settings { current, applied })
     }
 
+    pub fn warnings(&self) -> Vec<String> {
+        let repeated = self.current.repeated.iter();
+        repeated
+            .map(|key| format!("Warning: {FILE} has {key} more than once, and only the last counts."))
+            .collect()
+    }
+
     /// Returns the configuration of a new member. `generated` is that without the settings.
     pub fn create(&self, generated: &str) -> std::result::Result<String, String> {
         let mut config = YamlFile::parse(generated)?;

@@ -1,4 +1,5 @@
 //! The texts of the files that `init` writes.
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use membership::List;
@@ -130,6 +131,14 @@ pub fn conversion_lines(config: &str) -> Result<String, &'static str> {
         lines += RESCUE_FILE_LINES;
     }
     Ok(lines)
+}
+
+/// Returns the names of the files in `/etc/etcd` that `config` needs. The rescue file need not exist.
+pub fn required_files(config: &str) -> BTreeSet<String> {
+    let settings = config.lines().filter(|line| !line.trim_start().starts_with('#'));
+    let paths = settings.flat_map(|line| line.split("/etc/etcd/").skip(1));
+    let names = paths.filter_map(|path| path.split([' ', ',', '"', '\'', ']', '&']).next());
+    names.filter(|name| !name.is_empty() && *name != "rescue").map(String::from).collect()
 }
 
 fn has_key(config: &str, key: &str) -> bool {

@@ -1,5 +1,5 @@
 //! Reads and edits single keys of a configuration file, and keeps its other lines.
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
 
@@ -36,15 +36,17 @@ pub struct YamlFile {
     settings: BTreeMap<Key, Setting>,
     /// The position of each section's first line.
     sections: BTreeMap<&'static str, usize>,
+    /// The keys that occur again.
+    pub repeated: BTreeSet<Key>,
 }
 
 impl YamlFile {
     pub fn parse(text: &str) -> Result<YamlFile, String> {
-        let text = text.trim_start_matches('\u{feff}');
+        let text = &text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
         let document = yaml::parse(text).map_err(|error| format!("line {}: {}", error.line, error.reason))?;
         if let Some(line) = document.rest_line {
             return Err(format!(
-                "line {line}: a member would ignore the text from here; remove the --- or ... above it"
+                "line {line}: a member would ignore the text from here; begin all keys above it in the first column, and remove any --- or ..."
             ));
         }
 
@@ -73,7 +75,10 @@ impl YamlFile {
                 }
             } else {
                 let setting = Setting { value: without_line_numbers(&entry.value), lines: start..last + 1 };
-                self.settings.insert(Key { section, name: entry.key.clone() }, setting);
+                let key = Key { section, name: entry.key.clone() };
+                if self.settings.insert(key.clone(), setting).is_some() {
+                    self.repeated.insert(key);
+                }
             }
         }
     }
@@ -213,6 +218,7 @@ mod tests {
     #[test]
     fn edit_that_would_change_another_key_is_refused() {
         assert!(copied(r#"{"a": 1, "b": 2}"#, "a: 3").unwrap_err().contains("cannot change a"));
+        assert_eq!(copied("a: 1\n", "b: 1\ra: 2\r").unwrap(), "a: 2\n\nb: 1\n");
         assert!(copied("a: 1\n", "{a: 3, b: 4}").unwrap_err().contains("cannot change a"));
         assert!(copied("a: 1\n", "a: 2\n---\nb: 3\n").unwrap_err().contains("would ignore"));
     }

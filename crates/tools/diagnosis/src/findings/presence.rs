@@ -27,7 +27,8 @@ pub(super) fn unreachable(report: &Report) -> Vec<Finding> {
                 "{name} {state}, but was not checked, because this machine does not reach it at {endpoint}: {reason}."
             );
             let advice = "Behind a port-forward, a tunnel or a load balancer this is expected: forward a port for each member, \
-                          and name all with --endpoints. Otherwise check its --advertise-client-urls, the firewall and its log.";
+                          and name all with --endpoints. If it has just failed, its peers notice that within seconds. \
+                          Otherwise check its --advertise-client-urls, the firewall and its log.";
             return Some(finding(Warning, problem, advice));
         }
         let problem = match member.member.id {
