@@ -12,7 +12,8 @@ fn voters_follow_the_list_through_each_kind_of_step() {
         return println!("{:?}", run(seed.parse().unwrap()));
     }
     let mut sum = Summary::default();
-    for seed in 0..if std::env::var_os("BALSA_LONG").is_some() { 200 } else { 12 } {
+    // About one seed in fourteen has a rejoin.
+    for seed in if std::env::var_os("BALSA_LONG").is_some() { 0..200 } else { 3..15 } {
         sum += run(seed);
     }
     let steps = [

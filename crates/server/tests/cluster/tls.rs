@@ -175,6 +175,7 @@ fn certificates_authority_and_revocations_are_renewed_under_load() {
             key_file: good.key.clone(),
             ..Default::default()
         }),
+        dial_timeout: cluster::WAIT_MAX,
         ..client::Options::new([format!("https://{}", cluster.members[at].ports.endpoint())])
     };
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -211,7 +212,11 @@ fn certificates_authority_and_revocations_are_renewed_under_load() {
     replace(&bundle, &both);
     wait_for_requests("the second authority");
     renew(&member, &new.issue("new-member", Usage::Both));
-    renew(&good, &new.issue("new-good", Usage::Client));
+    // Unlike a member, a client that starts while its file is empty has no earlier certificate to go on with.
+    let new_good = new.issue("new-good", Usage::Client);
+    for (path, source) in [(&good.cert, &new_good.cert), (&good.key, &new_good.key)] {
+        replace(Path::new(path), &read(Path::new(source)));
+    }
     wait_for_requests("the new certificates");
     old.revoke(&bad, &crl);
     wait_for_requests("the revocation");

@@ -4,6 +4,8 @@ as() { (. "cluster/clients/$1/env" && etcdctl "${@:2}"); }
 reaches() { # STEM PORT CA
   curl -fsS --http1.1 --cacert "cluster/m1/$3.pem" --cert "$1.pem" --key "$1.key" "https://10.0.0.1:$2/version"
 }
+# The peer port compares the certificate with the address of the caller.
+is_old_peer_admitted() { on 10.0.0.2 "cd '$work'; $(declare -f reaches); reaches stolen/peer 2380 peer-ca"; }
 restart_all() {
   for n in 1 2 3; do
     soon etcdctl member ok-to-stop m$n
@@ -76,11 +78,11 @@ init --revoke=m2
 fails cmp stolen/peer.key cluster/m2/peer.key
 refused 'm2 does not use its new peer.pem' --revoke=m2
 follow
-reaches stolen/peer 2380 peer-ca
+is_old_peer_admitted
 soon init --revoke=m2
 fails grep -e 'rolling restart' -e 'do not confirm' printed
 follow
-soon fails reaches stolen/peer 2380 peer-ca
+soon fails is_old_peer_admitted
 fails reaches stolen/server 2379 ca
 soon etcdctl member ok-to-stop m1
 
