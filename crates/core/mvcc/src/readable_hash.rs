@@ -174,13 +174,12 @@ fn find_superseded(parts: &[Part], shard: usize) -> Vec<Entry> {
             pos,
         }));
     }
-    // Both sorts are stable, so the records of a key stay in revision order.
-    entries.sort_by_key(|entry| entry.key_hash);
+    entries.sort_unstable_by_key(|entry| entry.key_hash);
 
     let key = |entry: &Entry| parts[entry.part as usize].keys.get(entry.pos as usize);
     let mut superseded = Vec::new();
     for group in entries.chunk_by_mut(|left, right| left.key_hash == right.key_hash) {
-        group.sort_by_key(key);
+        group.sort_unstable_by_key(|entry| (key(entry), entry.part, entry.pos));
         superseded.extend(group.windows(2).filter(|pair| key(&pair[0]) == key(&pair[1])).map(|pair| pair[0]));
     }
     superseded

@@ -32,6 +32,13 @@ pub enum Kind {
     Built,
 }
 
+/// A complete copy with the right hash.
+pub struct Copied {
+    /// The result of [`open`].
+    pub opened: Result<Backend, Error>,
+    pub syncer: Syncer,
+}
+
 /// Copies the database to `db` and checks its hash.
 pub fn copy(
     options: &Options,
@@ -39,7 +46,7 @@ pub fn copy(
     db: &Path,
     observer: Observer<'_>,
     cancel: &Cancel,
-) -> Result<Syncer, Error> {
+) -> Result<Copied, Error> {
     if !source.has_hash && !options.skip_hash_check {
         return Err(Error::MissingHash);
     }
@@ -60,11 +67,37 @@ pub fn copy(
     }
     observer(Event::CopyFinished);
 
-    let (hash, syncer) = copy.finish()?;
+    let (hash, syncer) = copy.finish();
+    // Opening writes only to a database without content. A longer file is therefore opened while its hash catches up.
+    let opened = (source.len() > STEP_BYTES).then(|| open(options, db, observer, cancel));
+
+    // A wrong hash explains any damage that the pages have.
+    let hash = hash.wait()?;
     if !options.skip_hash_check {
         source.check(hash)?;
     }
-    Ok(syncer)
+    Ok(Copied { opened: opened.unwrap_or_else(|| open(options, db, observer, cancel)), syncer })
+}
+
+/// Opens the database, and checks its pages.
+pub fn open(options: &Options, db: &Path, observer: Observer<'_>, cancel: &Cancel) -> Result<Backend, Error> {
+    // Errors contain the path of the original file, because the copy is discarded.
+    let failed = |error| Error::database(&options.snapshot, error);
+    // A sync would wait until the whole copy is on the disk. A crash leaves only a temporary file.
+    let checked = backend::Options {
+        map_min_bytes: options.map_min_bytes,
+        check_order: true,
+        unsafe_no_sync: true,
+        ..backend::Options::default()
+    };
+
+    observer(Event::CheckStarted { total_bytes: fs::metadata(db).map_or(0, |file| file.len()) });
+    cancel.check()?;
+    let backend = Backend::open(Arc::new(OsDisk), db, checked).map_err(failed)?;
+    cancel.check()?;
+    backend.read().check_buckets().map_err(failed)?;
+    observer(Event::CheckFinished);
+    Ok(backend)
 }
 
 /// Writes a stream to `db`, and then checks and removes its hash. Only the final length shows whether there is one.
@@ -135,28 +168,13 @@ pub struct Edited {
 pub fn edit(
     options: &Options,
     members: &[Member],
-    db: &Path,
+    mut backend: Backend,
     log: Option<&Path>,
     kind: Kind,
     observer: Observer<'_>,
     cancel: &Cancel,
 ) -> Result<Edited, Error> {
-    // Errors contain the path of the original file, because the copy is discarded.
     let failed = |error| Error::database(&options.snapshot, error);
-    let map_min_bytes = options.map_min_bytes;
-    // A sync would wait until the whole copy is on the disk. A crash leaves only a temporary file.
-    let checked = backend::Options {
-        map_min_bytes,
-        check_order: true,
-        unsafe_no_sync: true,
-        ..backend::Options::default()
-    };
-    observer(Event::CheckStarted { total_bytes: fs::metadata(db).map_or(0, |file| file.len()) });
-    cancel.check()?;
-    let mut backend = Backend::open(Arc::new(OsDisk), db, checked).map_err(failed)?;
-    cancel.check()?;
-    backend.read().check_buckets().map_err(failed)?;
-    observer(Event::CheckFinished);
     store::Store::check_version(&backend).map_err(|error| Error::content(&options.snapshot, error))?;
     if kind == Kind::File {
         backend = crate::replay::apply(backend, &options.snapshot, log, observer, cancel)?;

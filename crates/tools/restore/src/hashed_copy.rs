@@ -18,8 +18,9 @@ use crate::syncer::Syncer;
 
 /// A good length for a step.
 pub const STEP_BYTES: u64 = 4 << 20;
-/// The copy stays at most this many steps ahead, so that the hash finds its bytes in the page cache.
-const UNHASHED_STEPS_MAX: usize = 8;
+/// The copy stays at most this many steps ahead, so that the hash finds its bytes in the page cache. The pages are checked
+/// while the hash catches up.
+const UNHASHED_STEPS_MAX: usize = 64;
 
 pub struct HashedCopy {
     source: fs::File,
@@ -61,17 +62,32 @@ impl HashedCopy {
             Err(error) => return Err(Error::file("copy", &self.source_path, error)),
         }
 
-        self.syncer.request();
-        // If the other thread has failed, `finish` reports why.
-        let _ = self.steps.send(bytes);
+        // A sync slows the copy down, so it begins only when the copy has to wait anyway.
+        if self.steps.try_send(bytes).is_err() {
+            self.syncer.request();
+            // If the other thread has failed, `wait` reports why.
+            let _ = self.steps.send(bytes);
+        }
         Ok(())
     }
 
-    /// Returns the hash of the copy. Its syncs go on in the background.
-    pub fn finish(self) -> Result<(Hash, Syncer), Error> {
-        drop(self.steps);
+    /// Ends the copy. Its hash and its syncs go on in the background.
+    pub fn finish(self) -> (PendingHash, Syncer) {
+        self.syncer.request();
+        (PendingHash { hashing: self.hashing, path: self.target_path }, self.syncer)
+    }
+}
+
+/// The hash of a complete copy, which must not be changed until [`PendingHash::wait`] has returned.
+pub struct PendingHash {
+    hashing: JoinHandle<io::Result<Hash>>,
+    path: PathBuf,
+}
+
+impl PendingHash {
+    pub fn wait(self) -> Result<Hash, Error> {
         let hash = self.hashing.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        Ok((hash.map_err(|error| Error::file("read", &self.target_path, error))?, self.syncer))
+        hash.map_err(|error| Error::file("read", &self.path, error))
     }
 }
 

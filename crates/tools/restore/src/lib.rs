@@ -107,31 +107,35 @@ fn create_files(
         Input::Stream(_) => database::Kind::Stream,
         Input::Built(_) => database::Kind::Built,
     };
-    let (syncer, source) = match input {
+    // The disk writes the database while it is checked.
+    let open = |syncer: Syncer, options: &Options, observer: Observer<'_>| {
+        syncer.request();
+        database::open(options, &db, observer, cancel).map(|backend| (backend, syncer))
+    };
+    let ((backend, syncer), source) = match input {
         Input::Built(build) => {
             let source = build(&db, &mut options.revision_bump).map_err(Error::Build)?;
             let file = OsDisk.open(&db, Open::write()).map_err(|error| Error::file("open", &db, error))?;
-            (Syncer::new(file), source)
+            (open(Syncer::new(file), &options, observer)?, source)
         }
         Input::Stream(mut stream) => {
-            (database::receive(&options, &mut stream, &db, cancel)?, "a snapshot".into())
+            let syncer = database::receive(&options, &mut stream, &db, cancel)?;
+            (open(syncer, &options, observer)?, "a snapshot".into())
         }
         Input::File => {
             let source = Source::open(&OsDisk, &options.snapshot)?;
-            let syncer = database::copy(&options, &source, &db, observer, cancel)?;
+            let copied = database::copy(&options, &source, &db, observer, cancel)?;
             log = replay::log_beside(&options.snapshot).filter(|_| !source.has_hash);
             if let Some(text) = better_source(&OsDisk, &options.snapshot, log.is_some(), 0) {
                 observer(Event::BetterSource { text: &text });
             }
-            (syncer, "a snapshot".into())
+            ((copied.opened?, copied.syncer), "a snapshot".into())
         }
     };
 
-    // The disk writes the database while it is checked.
-    syncer.request();
     let options = &options;
     let database::Edited { revision, hash, has_alarm, cluster_id } =
-        database::edit(options, members, &db, log.as_deref(), kind, observer, cancel)?;
+        database::edit(options, members, backend, log.as_deref(), kind, observer, cancel)?;
     syncer.request();
 
     let alarm = if has_alarm { " with the alarm NOSPACE" } else { "" };
