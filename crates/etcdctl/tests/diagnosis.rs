@@ -149,7 +149,7 @@ fn archive_of_a_cluster_with_authentication_has_no_secrets() {
         ctl(&endpoint, line);
     }
     let (printed, _, files) = archive(dir.path(), &endpoint, " --user=root:s3cret");
-    assert!(printed.contains("(1 members)"), "{printed}");
+    assert!(printed.contains("(1 member)"), "{printed}");
     // Simple tokens consist of 16 letters, a dot and a number.
     let is_token = |word: &str| {
         let (letters, number) = word.split_once('.').unwrap_or_default();

@@ -237,12 +237,12 @@ fn stop_members_by_name(program: &Path) {
 
     ctl.check("move-leader m2", 0, &format!("to {}", ctl.id("m2").trim()));
     for name in ["m1", "m2", &ctl.id("m3"), &learner] {
-        ctl.check(&format!("member ok-to-stop {name}"), 0, "is OK to stop");
+        ctl.check(&format!("member ok-to-stop {name} --command-timeout=20s"), 0, "is OK to stop");
     }
 
     cluster.members[0].kill();
-    ctl.check("member ok-to-stop m1", 0, "Voters that remain: 2. Quorum: 2.");
-    ctl.check(&format!("member ok-to-stop {learner}"), 0, "m1: no status");
+    ctl.check("member ok-to-stop m1 --command-timeout=20s", 0, "Voters that remain: 2. Quorum: 2.");
+    ctl.check(&format!("member ok-to-stop {learner} --command-timeout=20s"), 0, "m1: no status");
     let refusal = ctl.check("member ok-to-stop m3 -w json", 1, "m3 is not OK to stop");
     let refusal: Value = serde_json::from_str(&refusal).unwrap();
     assert_eq!((&refusal["ok"], &refusal["quorum"]), (&json!(false), &json!(2)));

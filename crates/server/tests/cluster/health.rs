@@ -29,7 +29,7 @@ fn single_member_shows_its_state_on_client_and_metrics_listeners() {
         let expected = json!({
             "health": "true", "reason": "", "member_id": id, "role": "leader", "leader_id": id,
             "release": env!("CARGO_PKG_VERSION"),
-            "raft": {"committed_index": index, "applied_index": index, "lag_entries": 0},
+            "raft": {"committed_index": index, "applied_index": index, "synced_index": index, "lag_entries": 0},
             "peers": [], "alarms": [], "database": null, "syncs": null, "certificates": [],
             "data": {"state": "unknown", "compared_index": null, "checksummed_percent": 100.0},
             "history": {"minimum_s": null, "compacted_early_s_ago": null},
