@@ -44,10 +44,24 @@ pub async fn terminate(child: &mut Child, inherited: &[i32]) -> io::Result<()> {
     child.wait().await.map(drop)
 }
 
-/// Like [`terminate`], for a process whose parent has died. Blocks the thread.
-pub fn terminate_orphan(pid: i32, grace_period: Duration) {
+/// Returns the other processes that have started with this `NAME=VALUE` in their environment.
+pub fn others_with_variable(variable: &[u8]) -> BTreeSet<i32> {
+    let has_variable = |pid: &i32| {
+        let environment = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
+        environment.split(|byte| *byte == 0).any(|entry| entry == variable)
+    };
+    living_processes()
+        .into_iter()
+        .map(|(pid, _)| pid)
+        .filter(|pid| *pid != own_pid())
+        .filter(has_variable)
+        .collect()
+}
+
+/// Like [`terminate`], for processes whose parent has died. Blocks the thread.
+pub fn terminate_orphans(pids: BTreeSet<i32>, grace_period: Duration) {
     let deadline = Instant::now() + grace_period;
-    let mut tree = freeze(BTreeSet::from([pid]));
+    let mut tree = freeze(pids);
     for signal in [Signal::TERM, Signal::CONT] {
         tree.iter().for_each(|pid| send(*pid, signal));
     }

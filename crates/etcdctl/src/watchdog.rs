@@ -2,8 +2,13 @@
 //!
 //! The watchdog is a second process of this program. It reads the ID of the command from a pipe, which the kernel closes
 //! when etcdctl ends in any way. Linux's parent-death signal would reach only the command, and not its children.
+//!
+//! If etcdctl dies before it has written that ID, the watchdog finds the command by the key of the lock in its environment.
 
+use std::collections::BTreeSet;
+use std::ffi::OsStr;
 use std::io;
+use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
@@ -16,12 +21,15 @@ use crate::process_tree;
 /// The first argument of a watchdog. It lacks "etcdctl", so that killing that program by name spares the watchdog.
 const NAME: &str = "lock-watchdog";
 
+/// The variable in which the command gets the key of its lock.
+pub const KEY_VARIABLE: &str = "ETCD_LOCK_KEY";
+
 /// A running watchdog.
 pub struct Watchdog(Child);
 
 impl Watchdog {
-    /// Starts a watchdog, which has no command yet.
-    pub fn start() -> io::Result<Watchdog> {
+    /// Starts a watchdog, which has no command yet. `grace_period` is the command's time between SIGTERM and SIGKILL.
+    pub fn start(key: &[u8], grace_period: Duration) -> io::Result<Watchdog> {
         // On Linux, this path still leads to the running program after an upgrade has replaced its file.
         let program = if cfg!(target_os = "linux") {
             PathBuf::from("/proc/self/exe")
@@ -29,6 +37,7 @@ impl Watchdog {
             std::env::current_exe()?
         };
         let mut command = Command::new(program);
+        command.env(KEY_VARIABLE, OsStr::from_bytes(key)).arg(grace_period.as_millis().to_string());
         // In a process group of its own, it gets no signals from the terminal.
         command.arg0(NAME).process_group(0).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
         command.spawn().map(Watchdog)
@@ -38,10 +47,10 @@ impl Watchdog {
         self.0.id().map(u32::cast_signed)
     }
 
-    /// Names the command to end, and its time between SIGTERM and SIGKILL.
-    pub async fn guard(&mut self, command: &Child, grace_period: Duration) -> io::Result<()> {
+    /// Names the command to end.
+    pub async fn guard(&mut self, command: &Child) -> io::Result<()> {
         let (Some(pipe), Some(pid)) = (&mut self.0.stdin, command.id()) else { return Ok(()) };
-        pipe.write_all(format!("{pid} {}", grace_period.as_millis()).as_bytes()).await
+        pipe.write_all(pid.to_string().as_bytes()).await
     }
 
     /// Ends the watchdog without any effect on the command.
@@ -58,10 +67,14 @@ pub fn is_this_process() -> bool {
 
 /// Waits for the end of etcdctl, and then ends its command.
 pub fn run() {
-    let order = io::read_to_string(io::stdin()).unwrap_or_default();
-    if let Some((pid, grace_ms)) = order.split_once(' ')
-        && let (Ok(pid), Ok(grace_ms)) = (pid.parse(), grace_ms.parse())
-    {
-        process_tree::terminate_orphan(pid, Duration::from_millis(grace_ms));
-    }
+    let grace_ms = std::env::args().nth(1).and_then(|text| text.parse().ok());
+    let Some((grace_ms, key)) = grace_ms.zip(std::env::var_os(KEY_VARIABLE)) else { return };
+
+    let command = match io::read_to_string(io::stdin()).unwrap_or_default().parse() {
+        Ok(pid) => BTreeSet::from([pid]),
+        Err(_) => {
+            process_tree::others_with_variable(&[KEY_VARIABLE.as_bytes(), b"=", key.as_bytes()].concat())
+        }
+    };
+    process_tree::terminate_orphans(command, Duration::from_millis(grace_ms));
 }

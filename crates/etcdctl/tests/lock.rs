@@ -119,3 +119,23 @@ fn orphan_that_ignores_sigterm_is_killed_when_etcdctl_is_killed() {
     let script = "(trap '' TERM; : > runs; sleep 30; echo child survived); echo survived";
     assert_eq!(output_after_sigkill(script), "");
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn command_ends_if_etcdctl_is_killed_before_it_has_told_its_watchdog() {
+    use std::os::unix::process::ExitStatusExt;
+
+    let key = format!("job/{}", std::process::id());
+    let sleep = |key: &str| process::command("sleep").arg("30").env("ETCD_LOCK_KEY", key).spawn().unwrap();
+    let (mut own, mut other) = (sleep(&key), sleep(&format!("{key}0")));
+    let has_started = || fs::read_to_string(format!("/proc/{}/comm", own.id())).unwrap() == "sleep\n";
+    eventually("the command runs", has_started);
+
+    let start_watchdog = r#"exec -a lock-watchdog "$0" 20000 < /dev/null"#;
+    process::run(process::command("bash").args(["-c", start_watchdog, ETCDCTL]).env("ETCD_LOCK_KEY", &key))
+        .unwrap();
+    assert_eq!(own.wait().unwrap().signal(), Some(15));
+    assert_eq!(other.try_wait().unwrap(), None);
+    other.kill().unwrap();
+    other.wait().unwrap();
+}

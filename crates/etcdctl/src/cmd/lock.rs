@@ -15,7 +15,7 @@ use crate::failure::{Failure, code};
 use crate::flag::{Kind, flag};
 use crate::print::Output;
 use crate::signals::Signals;
-use crate::watchdog::Watchdog;
+use crate::watchdog::{KEY_VARIABLE, Watchdog};
 use crate::{help, log, process_tree};
 
 /// TTL in seconds if the flag is invalid.
@@ -71,8 +71,12 @@ async fn lock(mut call: Call) -> Result<(), Failure> {
             // Signals do not release the lock while the child process runs. A terminal sends them to the child too.
             command => {
                 let lost = lease_ended(&connection.client, &session, &own_key);
-                let mut watchdog = Watchdog::start().inspect_err(warn_of_missing_watchdog).ok();
-                let outcome = run(command, &own_key, &header, lost, watchdog.as_mut(), ttl_s).await;
+                // The lease is renewed after each third of its TTL, so it outlasts etcdctl by about two thirds.
+                let grace_period =
+                    process_tree::GRACE_PERIOD.min(Duration::from_secs(ttl_s.unsigned_abs()) / 3);
+                let mut watchdog =
+                    Watchdog::start(&own_key.key, grace_period).inspect_err(warn_of_missing_watchdog).ok();
+                let outcome = run(command, &own_key, &header, lost, watchdog.as_mut()).await;
                 if let Some(watchdog) = watchdog {
                     watchdog.stop().await;
                 }
@@ -186,21 +190,18 @@ async fn run(
     header: &ResponseHeader,
     lost: impl Future<Output = &'static str>,
     watchdog: Option<&mut Watchdog>,
-    ttl_s: i64,
 ) -> Result<(), Failure> {
     let mut process = child(command);
     process
-        .env("ETCD_LOCK_KEY", OsStr::from_bytes(&own_key.key))
+        .env(KEY_VARIABLE, OsStr::from_bytes(&own_key.key))
         .env("ETCD_LOCK_REV", header.revision.to_string());
     let mut spared = process_tree::children();
     spared.extend(watchdog.as_deref().and_then(Watchdog::pid));
     let mut process = cli::file_limit::with_inherited(|| process.spawn())
         .map_err(|error| Failure::new(code::GENERAL, spawn_text(&command[0], &error)))?;
 
-    // The lease is renewed after each third of its TTL, so it outlasts etcdctl by about two thirds.
-    let grace_period = process_tree::GRACE_PERIOD.min(Duration::from_secs(ttl_s.unsigned_abs()) / 3);
     if let Some(watchdog) = watchdog
-        && let Err(error) = watchdog.guard(&process, grace_period).await
+        && let Err(error) = watchdog.guard(&process).await
     {
         warn_of_missing_watchdog(&error);
     }
