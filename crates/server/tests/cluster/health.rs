@@ -1,5 +1,7 @@
 //! `/health?detailed=true`, on healthy members and on members in trouble.
 
+use std::fs;
+
 use serde_json::{Value, json};
 
 use crate::harness::cluster::Cluster;
@@ -136,4 +138,26 @@ fn cluster_shows_roles_the_lag_of_peers_and_the_loss_of_its_leader() {
     assert_eq!(page.get("leader_id"), Some(&Value::Null));
     assert_eq!(peer(&page, &ids[leader])["connected"], false);
     assert_eq!(details(&cluster, follower)["health"], "true", "with serializable=true");
+}
+
+#[test]
+#[ignore = "slow: waits until an upload is overdue"]
+fn stopped_uploads_are_a_critical_finding() {
+    let store = tempfile::tempdir().expect("a directory");
+    let backup = store.path().join("backup");
+    fs::create_dir(&backup).expect("a directory");
+    let url = format!("--backup-url=file://{}", backup.display());
+    let cluster = Cluster::start_balsa(1, &[&url, "--backup-unencrypted", "--backup-interval=1s"]);
+    cluster.wait_log(0, "the backup has a base");
+    let diagnose = || String::from_utf8(cluster.ctl_of(&[0], &["diagnostic"]).out).expect("text");
+    assert!(!diagnose().contains("have stopped"));
+
+    fs::rename(&backup, store.path().join("moved")).expect("a move");
+    fs::write(&backup, "no directory").expect("a file");
+    cluster.ctl(0, &["put", "a", "not in the backup"]);
+    eventually("the finding", || {
+        diagnose().lines().any(|line| {
+            line.contains("uploads of the backup have stopped") && line.to_lowercase().contains("critical")
+        })
+    });
 }

@@ -1,10 +1,12 @@
-//! Replaces the members of a Go etcd cluster by Balsa, and back, with the same data directories and under load.
+//! Balsa beside Go etcd and on its data. Members are replaced by Balsa, and back, with the same data directories and under load.
 
 use crate::harness::cluster::Cluster;
 use crate::harness::grpc::Connection;
 use crate::harness::load::Load;
 use crate::harness::replace::replace_all;
-use crate::harness::{balsa, go_etcd};
+use crate::harness::server::eventually;
+use crate::harness::{balsa, go_etcd, go_etcd_3_5_1};
+use cluster::http::{Request, http_get};
 use proto::etcdserverpb as pb;
 
 #[test]
@@ -53,4 +55,41 @@ fn simple_tokens_are_accepted_by_members_of_both_implementations() {
                 .expect("the token is valid");
         });
     }
+}
+
+#[test]
+#[ignore = "external: Go etcd 3.5.1"]
+fn voter_that_differs_from_a_quorum_of_go_voters_stops_serving() {
+    let go = go_etcd_3_5_1();
+    let mut cluster = Cluster::unstarted(&[&go.etcd, &go.etcd, &balsa()], &[]);
+    cluster.members[2].flags.extend(go.emulation_flags());
+    (0..3).for_each(|at| cluster.spawn(at));
+    (0..3).for_each(|at| cluster.wait(at));
+    let post = |path: &str, body: &str| {
+        Request::new("POST", path)
+            .close()
+            .send(cluster.members[0].ports.client, body.as_bytes())
+            .expect("a response")
+    };
+    post("/v3/maintenance/alarm", r#"{"action":"ACTIVATE","alarm":"NOSPACE","memberID":1}"#);
+    post("/v3/kv/txn", r#"{"success":[{"request_txn":{"success":[{"request_put":{"key":"YQ=="}}]}}]}"#);
+    assert_eq!(cluster.ctl(0, &["get", "a", "--keys-only"]).trim(), "a");
+
+    cluster.wait_log(2, "Replace it before you switch another member");
+    assert_ne!(cluster.ctl_of(&[2], &["get", "a"]).code, Some(0));
+}
+
+#[test]
+#[ignore = "external: Go etcd"]
+fn data_of_go_etcd_gets_checksums_unasked() {
+    let mut cluster = Cluster::start(&[&go_etcd().etcd], &[]);
+    cluster.put_long(0, "key", 200, 300);
+    cluster.stop(0);
+    cluster.members[0].program = balsa();
+    cluster.restart(0);
+    cluster.wait_log(0, "finished automatic defragmentation");
+    eventually("all pages have checksums", || {
+        let metrics = http_get(cluster.members[0].ports.client, "/metrics").unwrap_or_default();
+        metrics.contains("\nbalsa_data_checksummed_ratio 1\n")
+    });
 }

@@ -1,13 +1,10 @@
-//! Procedures that lose data or give wrong results under Go etcd, unless the operator remembers a flag or a step.
+//! Restores and forced starts keep acknowledged writes, and let no watcher miss a change.
 
 use std::fs;
 
-use cluster::http::{Request, http_get};
-
 use super::contradictions::join;
 use crate::harness::cluster::Cluster;
-use crate::harness::server::eventually;
-use crate::harness::{balsa, etcdctl, go_etcd, go_etcd_3_5_1, run, run_until};
+use crate::harness::{balsa, etcdctl, run, run_until};
 
 fn save(cluster: &Cluster, name: &str) -> String {
     let path = cluster.dir.path().join(name).display().to_string();
@@ -111,63 +108,4 @@ fn forced_start_keeps_acknowledged_writes_and_acts_once() {
     );
     cluster.restart(joined);
     assert_eq!(cluster.ctl(0, &["member", "list"]).lines().count(), 2);
-}
-
-#[test]
-#[ignore = "external: Go etcd 3.5.1"]
-fn voter_that_differs_from_a_quorum_of_go_voters_stops_serving() {
-    let go = go_etcd_3_5_1();
-    let mut cluster = Cluster::unstarted(&[&go.etcd, &go.etcd, &balsa()], &[]);
-    cluster.members[2].flags.extend(go.emulation_flags());
-    (0..3).for_each(|at| cluster.spawn(at));
-    (0..3).for_each(|at| cluster.wait(at));
-    let post = |path: &str, body: &str| {
-        Request::new("POST", path)
-            .close()
-            .send(cluster.members[0].ports.client, body.as_bytes())
-            .expect("a response")
-    };
-    post("/v3/maintenance/alarm", r#"{"action":"ACTIVATE","alarm":"NOSPACE","memberID":1}"#);
-    post("/v3/kv/txn", r#"{"success":[{"request_txn":{"success":[{"request_put":{"key":"YQ=="}}]}}]}"#);
-    assert_eq!(cluster.ctl(0, &["get", "a", "--keys-only"]).trim(), "a");
-
-    cluster.wait_log(2, "Replace it before you switch another member");
-    assert_ne!(cluster.ctl_of(&[2], &["get", "a"]).code, Some(0));
-}
-
-#[test]
-#[ignore = "external: Go etcd"]
-fn data_of_go_etcd_gets_checksums_unasked() {
-    let mut cluster = Cluster::start(&[&go_etcd().etcd], &[]);
-    cluster.put_long(0, "key", 200, 300);
-    cluster.stop(0);
-    cluster.members[0].program = balsa();
-    cluster.restart(0);
-    cluster.wait_log(0, "finished automatic defragmentation");
-    eventually("all pages have checksums", || {
-        let metrics = http_get(cluster.members[0].ports.client, "/metrics").unwrap_or_default();
-        metrics.contains("\nbalsa_data_checksummed_ratio 1\n")
-    });
-}
-
-#[test]
-#[ignore = "slow: waits until an upload is overdue"]
-fn stopped_uploads_are_a_critical_finding() {
-    let store = tempfile::tempdir().expect("a directory");
-    let backup = store.path().join("backup");
-    fs::create_dir(&backup).expect("a directory");
-    let url = format!("--backup-url=file://{}", backup.display());
-    let cluster = Cluster::start_balsa(1, &[&url, "--backup-unencrypted", "--backup-interval=1s"]);
-    cluster.wait_log(0, "the backup has a base");
-    let diagnose = || String::from_utf8(cluster.ctl_of(&[0], &["diagnostic"]).out).expect("text");
-    assert!(!diagnose().contains("have stopped"));
-
-    fs::rename(&backup, store.path().join("moved")).expect("a move");
-    fs::write(&backup, "no directory").expect("a file");
-    cluster.ctl(0, &["put", "a", "not in the backup"]);
-    eventually("the finding", || {
-        diagnose().lines().any(|line| {
-            line.contains("uploads of the backup have stopped") && line.to_lowercase().contains("critical")
-        })
-    });
 }
