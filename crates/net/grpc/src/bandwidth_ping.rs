@@ -15,8 +15,9 @@ use tokio::time::Instant;
 
 /// Windows grow to twice this size without being exhausted.
 const SAMPLE_BYTES_MAX: u64 = 2 << 20;
-/// A late acknowledgement distorts the client's next ten samples or so, during which the windows may not grow for a long
-/// response. Clients with a longer round trip would notice that, and get prompt acknowledgements.
+/// The longest round trip of a client whose acknowledgements are delayed. A late acknowledgement distorts the client's
+/// next ten samples or so, during which the windows may not grow for a long response. Clients with a longer round trip
+/// would notice that, and get prompt acknowledgements.
 const NEAR: Duration = Duration::from_millis(10);
 /// Like [`NEAR`], for a client that has had long responses.
 const NEAR_AFTER_BLOCKING: Duration = Duration::from_millis(2);
@@ -29,7 +30,7 @@ pub struct BandwidthPings {
     sample_start: u64,
     /// When the first data of the sample was sent, which causes the ping.
     first_data_at: Option<Instant>,
-    /// A busy client answers late, so only its shortest round trip tells its distance.
+    /// A busy client answers late, so only its shortest round trip shows its distance.
     shortest_round_trip: Option<Duration>,
     was_blocked: bool,
 }

@@ -29,6 +29,8 @@ pub(crate) const STALL_TIMEOUT_MIN: Duration = Duration::from_millis(250);
 const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Value of [`State::idle_since_ms`] during a request.
 const BUSY: u64 = u64::MAX;
+/// Value of [`State::idle_since_ms`] for a connection that has made no request, or serves no more.
+const UNUSED: u64 = 0;
 
 /// A request to a connection to close.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,7 +88,7 @@ struct OpenConnections {
 }
 
 struct State {
-    /// When the last request ended. Zero before the first request.
+    /// When the last request ended, or [`BUSY`], or [`UNUSED`].
     idle_since_ms: AtomicU64,
     /// The client, once its handshake is complete, and the time of that.
     client: OnceLock<(Client, Instant)>,
@@ -127,6 +129,7 @@ impl ConnectionTracker {
         if let Some(handle) = self.try_admit() {
             return handle;
         }
+
         self.refusals.add(refusals::CONNECTIONS, None);
         loop {
             self.close_idle();
@@ -145,14 +148,16 @@ impl ConnectionTracker {
     fn register(self: &Arc<Self>, permit: OwnedSemaphorePermit) -> ConnectionHandle {
         let mut open = self.open.lock();
         open.last_id += 1;
+
         let notice = if open.is_stopped { Notice::Shutdown } else { Notice::None };
         let state = Arc::new(State {
-            idle_since_ms: AtomicU64::new(0),
+            idle_since_ms: AtomicU64::new(UNUSED),
             client: OnceLock::new(),
             memory: self.memory.open_account(),
             notice: AtomicU8::new(notice as u8),
             task: Mutex::default(),
         });
+
         let id = open.last_id;
         open.by_id.insert(id, state.clone());
         ConnectionHandle(Arc::new(Inner { state, id, tracker: self.clone(), _permit: permit }))
@@ -182,20 +187,23 @@ impl ConnectionTracker {
     fn close_idle(&self) {
         let open = self.open.lock();
         let is_closing_unused = open.by_id.values().any(|state| {
-            state.notice.load(Relaxed) == Notice::CloseIfIdle as u8 && state.idle_since_ms.load(Relaxed) == 0
+            state.notice.load(Relaxed) == Notice::CloseIfIdle as u8
+                && state.idle_since_ms.load(Relaxed) == UNUSED
         });
         let mut idle: Vec<(u64, u64)> = open
             .by_id
             .iter()
             .filter(|(_, state)| state.notice.load(Relaxed) == Notice::None as u8)
             .map(|(id, state)| (state.idle_since_ms.load(Relaxed), *id))
-            .filter(|(since, _)| if is_closing_unused { *since == 0 } else { *since != BUSY })
+            .filter(|(since, _)| if is_closing_unused { *since == UNUSED } else { *since != BUSY })
             .collect();
+
         let count = (self.max / 16).clamp(1, 64);
         if count < idle.len() {
             idle.select_nth_unstable(count);
             idle.truncate(count);
         }
+
         for (_, id) in idle {
             open.by_id[&id].notify(Notice::CloseIfIdle);
         }
@@ -210,13 +218,15 @@ impl ConnectionTracker {
                 self.memory.shortage.notified().await;
             }
             tokio::time::sleep(STALL_CHECK_INTERVAL).await;
+
             if closed_at.elapsed() > STALL_TIMEOUT + EARNED_PAUSE_MAX {
                 timeout = STALL_TIMEOUT;
             }
             self.memory
                 .set_earned_pause_max(EARNED_PAUSE_MAX.mul_f32(timeout.div_duration_f32(STALL_TIMEOUT)));
+
             if self.close_stalled(timeout) {
-                // Streams that have stalled side by side are no queue, and count as one closure.
+                // Streams that have stalled at the same time were not queued behind each other, and count as one closure.
                 if closed_at.elapsed() >= timeout {
                     timeout = STALL_TIMEOUT_MIN.max(timeout / 2);
                     closed_at = Instant::now();
@@ -231,8 +241,8 @@ impl ConnectionTracker {
         for state in self.open.lock().by_id.values() {
             let timeout =
                 if state.memory.endangers_process() { timeout.min(STALL_TIMEOUT_MIN) } else { timeout };
-            if state.notice.load(Relaxed) != Notice::ForceClose as u8 && state.memory.stalled_for() >= timeout
-            {
+            let is_closing = state.notice.load(Relaxed) == Notice::ForceClose as u8;
+            if !is_closing && state.memory.stalled_for() >= timeout {
                 state.notify(Notice::ForceClose);
                 has_closed = true;
             }
@@ -241,7 +251,7 @@ impl ConnectionTracker {
     }
 
     fn ms_at(&self, at: Instant) -> u64 {
-        // The result is at least 1, because 0 means never.
+        // The result is at least 1, because 0 is `UNUSED`.
         1 + at.saturating_duration_since(self.start).as_millis() as u64
     }
 }
@@ -263,6 +273,7 @@ impl ConnectionHandle {
             *self.0.state.task.lock() = Some(waker.clone());
             *registered = Some(waker.clone());
         }
+
         match self.0.state.notice.load(Relaxed) {
             0 => Notice::None,
             notice if notice == Notice::CloseIfIdle as u8 => Notice::CloseIfIdle,
@@ -307,7 +318,8 @@ impl ConnectionHandle {
     pub fn set_busy(&self) {
         self.0.state.idle_since_ms.store(BUSY, Relaxed);
         // The connection is no longer idle, so it need not close for a new one.
-        let (close_if_idle, none) = (Notice::CloseIfIdle as u8, Notice::None as u8);
+        let close_if_idle = Notice::CloseIfIdle as u8;
+        let none = Notice::None as u8;
         let _ = self.0.state.notice.compare_exchange(close_if_idle, none, Relaxed, Relaxed);
     }
 
@@ -334,7 +346,7 @@ impl ConnectionHandle {
     /// Reports that the connection serves no more requests. It is then among the first to be replaced.
     pub(crate) fn set_unused(&self) {
         self.set_memory_bytes(0);
-        self.0.state.idle_since_ms.store(0, Relaxed);
+        self.0.state.idle_since_ms.store(UNUSED, Relaxed);
     }
 
     /// Reports the memory that incomplete requests and unread responses take.

@@ -34,6 +34,7 @@ impl Dismissals {
         let mut all = self.0.lock();
         let expired = all.partition_point(|(_, at)| at.elapsed() >= RECONNECT_TIME);
         all.drain(..expired);
+
         let found = all.iter().position(|(ip, _)| *ip == remote.ip());
         found.and_then(|at| all.remove(at)).is_some()
     }

@@ -114,6 +114,7 @@ impl Messages {
                 self.stats.count_received(message.len());
                 return Poll::Ready(Ok(Some(message)));
             }
+
             match self.take_frame()? {
                 Some(Frame { is_compressed: false, data }) => {
                     self.body.release_capacity();
@@ -133,6 +134,7 @@ impl Messages {
                 }
                 None => {}
             }
+
             ready!(self.poll_input(cx))?;
         }
     }
@@ -178,6 +180,7 @@ impl Messages {
         while self.pending_len() < HEADER_BYTES && !self.ended && self.decompression.is_none() {
             std::future::poll_fn(|cx| self.poll_input(cx)).await?;
         }
+
         let is_awaited =
             |len: &usize| *len > UNRESERVED_BYTES_MAX.max(self.pending_len()) && *len <= self.limit_bytes;
         let mut memory = match announced_len(self.pending()).filter(is_awaited) {
@@ -193,6 +196,7 @@ impl Messages {
             Box::pin(self.receive_reserved(memory)).await?;
             memory.set_awaits_client(false);
         }
+
         let message = std::future::poll_fn(|cx| self.poll_one(cx)).await?;
         Ok((message, memory))
     }
@@ -224,6 +228,7 @@ impl Messages {
     fn take_frame(&mut self) -> Result<Option<Frame>, Status> {
         let head = self.pending();
         let Some(len) = announced_len(head) else { return Ok(None) };
+
         if len > self.limit_bytes {
             return Err(Status::new(
                 Code::ResourceExhausted,
@@ -233,6 +238,7 @@ impl Messages {
         if head.len() < HEADER_BYTES + len {
             return Ok(None);
         }
+
         let is_compressed = match head[0] {
             0 => false,
             1 if self.decompressor.is_some() => true,
@@ -249,6 +255,7 @@ impl Messages {
                 ));
             }
         };
+
         let data = if self.chunk.is_empty() {
             self.buffered.advance(HEADER_BYTES);
             let message = self.buffered.split_to(len).freeze();
@@ -269,6 +276,7 @@ impl Messages {
         if let Some(message) = decompress_inline(&compressed, limit)? {
             return Ok(Box::pin(std::future::ready(Ok(message.into()))));
         }
+
         let decompressed = self.decompressor.as_ref().map(|decompress| decompress(compressed, limit));
         Ok(Box::pin(async move {
             let message = match decompressed {
@@ -312,16 +320,19 @@ pub fn decode_streamed<M: Message + Name + Default>(bytes: &[u8]) -> Result<M, S
 /// Checks the headers of a call. Returns its timeout.
 pub fn check_headers(method: &Method, headers: &HeaderMap) -> Result<Option<Duration>, (StatusCode, Status)> {
     let refuse = |http: StatusCode, code: Code, text: String| (http, Status::new(code, text));
+
     let content_type = headers.get(header::CONTENT_TYPE).map_or(&b""[..], HeaderValue::as_bytes);
     if !is_grpc(content_type) {
         let text = format!("invalid gRPC request content-type {}", quote(content_type));
         return Err(refuse(StatusCode::UNSUPPORTED_MEDIA_TYPE, Code::InvalidArgument, text));
     }
+
     if method != Method::POST {
         let text =
             format!("Received a HEADERS frame with :method {:?} which should be POST", method.as_str());
         return Err(refuse(StatusCode::METHOD_NOT_ALLOWED, Code::Internal, text));
     }
+
     let timeout = match headers.get("grpc-timeout").map(HeaderValue::as_bytes).map(parse_timeout) {
         None => None,
         Some(Ok(timeout)) => Some(timeout),
@@ -333,6 +344,7 @@ pub fn check_headers(method: &Method, headers: &HeaderMap) -> Result<Option<Dura
             ));
         }
     };
+
     match headers.get("grpc-encoding").map(HeaderValue::as_bytes) {
         None | Some(b"" | b"identity" | b"gzip") => Ok(timeout),
         Some(other) => Err(refuse(
@@ -345,9 +357,11 @@ pub fn check_headers(method: &Method, headers: &HeaderMap) -> Result<Option<Dura
 
 /// Accepts `application/grpc`, optionally followed by `+subtype` or `;parameter`.
 pub fn is_grpc(content_type: &[u8]) -> bool {
-    match content_type.get(..16) {
-        Some(start) if start.eq_ignore_ascii_case(b"application/grpc") => {
-            matches!(content_type.get(16), None | Some(b'+' | b';'))
+    const GRPC: &[u8] = b"application/grpc";
+
+    match content_type.get(..GRPC.len()) {
+        Some(start) if start.eq_ignore_ascii_case(GRPC) => {
+            matches!(content_type.get(GRPC.len()), None | Some(b'+' | b';'))
         }
         _ => false,
     }
@@ -355,7 +369,9 @@ pub fn is_grpc(content_type: &[u8]) -> bool {
 
 /// Parses a `grpc-timeout`: at most eight digits and a unit.
 fn parse_timeout(text: &[u8]) -> Result<Duration, String> {
-    if text.len() > 9 {
+    const DIGITS_MAX: usize = 8;
+
+    if text.len() > DIGITS_MAX + 1 {
         return Err(format!("transport: timeout string is too long: {}", quote(text)));
     }
     parse_amount_and_unit(text)
@@ -366,11 +382,13 @@ pub fn parse_amount_and_unit(text: &[u8]) -> Result<Duration, String> {
     if text.len() < 2 {
         return Err(format!("transport: timeout string is too short: {}", quote(text)));
     }
+
     let (digits, unit) = text.split_at(text.len() - 1);
     let amount = std::str::from_utf8(digits)
         .ok()
         .filter(|d| d.bytes().all(|b| b.is_ascii_digit()))
         .and_then(|d| d.parse::<u64>().ok());
+
     let seconds = |n: u64| amount.map(|a| Duration::from_secs(a.saturating_mul(n)));
     let parsed = match unit {
         b"H" => seconds(3600),

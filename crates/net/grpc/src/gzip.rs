@@ -19,7 +19,9 @@ const HEAD_BYTES: usize = 10;
 /// # Errors
 /// Returns the error text of gRPC for Go if the data is invalid.
 pub fn decompress(compressed: &[u8], max: usize) -> Result<Option<Vec<u8>>, Status> {
-    let (mut out, mut rest) = (Vec::new(), compressed);
+    let mut out = Vec::new();
+    let mut rest = compressed;
+
     // A gzip file may consist of several members.
     loop {
         let is_first = rest.len() == compressed.len();
@@ -27,20 +29,21 @@ pub fn decompress(compressed: &[u8], max: usize) -> Result<Option<Vec<u8>>, Stat
         let has_head = member.header().is_some();
         let limit = (max - out.len()) as u64 + 1;
         if let Err(error) = member.by_ref().take(limit).read_to_end(&mut out) {
-            let doing = match is_first && !has_head {
+            let action = match is_first && !has_head {
                 true => "failed to decompress the message",
                 false => "failed to read decompressed data",
             };
             let offset = (compressed.len() - member.get_ref().len()).saturating_sub(HEAD_BYTES);
-            let what = match error.kind() {
+            let cause = match error.kind() {
                 io::ErrorKind::UnexpectedEof if rest.is_empty() => "EOF".to_owned(),
                 io::ErrorKind::UnexpectedEof => "unexpected EOF".to_owned(),
                 _ if !has_head => "gzip: invalid header".to_owned(),
                 _ if error.to_string().contains("checksum") => "gzip: invalid checksum".to_owned(),
                 _ => format!("flate: corrupt input before offset {offset}"),
             };
-            return Err(Status::new(Code::Internal, format!("grpc: {doing}: {what}")));
+            return Err(Status::new(Code::Internal, format!("grpc: {action}: {cause}")));
         }
+
         if out.len() > max {
             return Ok(None);
         }

@@ -61,7 +61,7 @@ const LOOP_OUTPUT_BYTES: usize = 8 << 20;
 /// copy 4 KiB.
 const YIELD_BYTES: usize = 256 * (4 << 10);
 
-/// Interval in which the requests are counted that a client starts and cancels at once.
+/// Interval over which rapid resets are counted: requests that a client starts and cancels at once.
 const RESET_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Time for which a shutdown waits for requests that are on their way, if the client does not acknowledge a ping.
@@ -130,7 +130,7 @@ pub struct Http2Connection<S> {
     bandwidth_pings: BandwidthPings,
     /// End of the interval in which rapid resets are counted.
     interval_end: Instant,
-    /// Waits for `interval_end` after too many of them.
+    /// Waits for `interval_end` after too many rapid resets.
     pause: Option<Pin<Box<Sleep>>>,
     handle: ConnectionHandle,
     /// The waker that is registered with `handle`.
@@ -221,6 +221,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
                 return Ok(false);
             }
         }
+
         self.input.reserve(READ_BYTES);
         let Poll::Ready(read) = pin!(self.socket.read_buf(&mut self.input)).poll(cx) else {
             self.awaits_input = true;
@@ -237,9 +238,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
                 self.handle.memory().count_transferred(len);
             }
         }
+
         self.keepalive.on_read();
         if self.keepalive.last_read() >= self.interval_end {
-            (self.interval_end, self.pause) = (self.keepalive.last_read() + RESET_INTERVAL, None);
+            self.interval_end = self.keepalive.last_read() + RESET_INTERVAL;
+            self.pause = None;
             self.connection.begin_interval();
         }
         self.process_input();
@@ -251,6 +254,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
         let mut events = std::mem::take(&mut self.events);
         // On an error, a GOAWAY frame has been queued. The output is still written before the connection is closed.
         let failed = self.connection.receive(&mut self.input, &mut events).is_err();
+
         let mut rest = events.drain(..).peekable();
         while let Some(event) = rest.next() {
             match event {
@@ -266,6 +270,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
         }
         drop(rest);
         self.events = events;
+
         for _ in 0..self.connection.take_refused() {
             self.report(refusals::STREAMS);
         }
@@ -312,6 +317,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
             self.report(refusals::STREAMS);
             return self.send_response(stream, StreamResponse::Rejected(StatusCode::OK, TOO_MANY_STREAMS));
         }
+
         self.was_idle = None;
         let mut open = OpenStream::default();
         let body = match complete_body {
@@ -324,6 +330,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
                 body
             }
         };
+
         let response = (self.handler)(head, body, &self.client);
         open.slot = Some(self.tasks.insert(StreamTask::Handler(stream, response)));
         self.streams.insert(stream, open);
@@ -331,10 +338,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
 
     fn push_data(&mut self, stream: StreamId, bytes: Bytes, end: bool) {
         let len = bytes.len();
-        let is_taken = self.streams.get_mut(&stream).is_some_and(|open| {
-            open.is_silent = false;
-            open.body_sender.as_ref().is_some_and(|sender| sender.push(bytes, end))
-        });
+        let is_taken = match self.streams.get_mut(&stream) {
+            Some(open) => {
+                open.is_silent = false;
+                open.body_sender.as_ref().is_some_and(|sender| sender.push(bytes, end))
+            }
+            None => false,
+        };
         if !is_taken {
             // The handler has dropped the body.
             self.connection.release(stream, len);
@@ -352,6 +362,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
     /// Polls handlers and response bodies that were woken. Returns false if there were none.
     fn poll_streams(&mut self, cx: &mut Context<'_>) -> bool {
         self.release_capacity(None);
+
         let mut done = std::mem::take(&mut self.done);
         let woken = single_stream::with_streams(self.streams.len(), || {
             self.tasks.poll(cx, StreamTask::poll, &mut done)
@@ -368,6 +379,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
             }
         }
         self.done = done;
+
         let drained = self.connection.take_drained();
         let has_progress = woken || !drained.is_empty();
         for stream in drained {
@@ -377,6 +389,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
                 self.send_body(stream, *body);
             }
         }
+
         has_progress || self.release_capacity(Some(cx.waker()))
     }
 
@@ -384,15 +397,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
     /// is then woken by the next release.
     fn release_capacity(&mut self, waker: Option<&Waker>) -> bool {
         self.released_capacity.take(&mut self.released, waker);
-        let any = !self.released.is_empty();
+        let has_released = !self.released.is_empty();
         for (stream, len) in self.released.drain(..) {
             match len {
+                // The handler needs more data before it can release any.
                 0 => self.connection.extend_window(stream),
                 len => self.connection.release(stream, len),
             }
         }
         self.released.shrink_to(RELEASED_KEPT);
-        any
+        has_released
     }
 
     fn send_response(&mut self, stream: StreamId, response: StreamResponse) {
@@ -418,9 +432,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
                 Bytes::new()
             }
             StreamResponse::Redirected(status) => {
-                if self.redirected_at.get_or_insert_with(Instant::now).elapsed()
-                    >= super::dismissals::REDIRECT_TIME
-                {
+                let redirected_for = self.redirected_at.get_or_insert_with(Instant::now).elapsed();
+                if redirected_for >= super::dismissals::REDIRECT_TIME {
                     self.connection.shut_down();
                 }
                 header_blocks::trailers_only(StatusCode::OK, &status)
@@ -435,8 +448,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
 
     #[cold]
     fn refuse(&mut self, stream: StreamId, dismisses: bool) {
-        // GOAWAY comes first, so that the client does not repeat the call on this connection.
-        if dismisses && !std::mem::replace(&mut self.is_dismissed, true) {
+        // GOAWAY comes first, so that the client does not retry the call on this connection.
+        if dismisses && !self.is_dismissed {
+            self.is_dismissed = true;
             self.handle.dismissals().add(self.client.remote);
             self.connection.shut_down();
         }
@@ -469,6 +483,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
         let Some(open) = self.streams.get_mut(&stream) else { return };
         // The task that occupied the slot has completed.
         open.slot = None;
+
         let mut last_len = 0;
         // These bodies are in memory or read from the store, and never pending.
         while self.connection.is_drained(stream) {
@@ -490,6 +505,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
                 false => self.connection.send_data(stream, bytes),
             }
         }
+
         open.unread_bytes = last_len + body.buffered_bytes();
         self.unread_bytes += open.unread_bytes;
         open.blocked_at = Some(Instant::now());
@@ -572,7 +588,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
         }
     }
 
-    /// Writes the output to the socket, and returns whether all of it has left. Fails if the connection is closed.
+    /// Writes the output to the socket, and returns whether all of it was sent. Fails if the connection is closed.
     fn write_output(&mut self, cx: &mut Context<'_>) -> Result<bool, Closed> {
         self.acknowledge_due_ping();
         while self.connection.output_len() > 0 {
@@ -593,6 +609,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
                 }
             }
         }
+
         // TLS takes more than a full socket does, and keeps the rest until the next write or flush.
         match Pin::new(&mut self.socket).poll_flush(cx) {
             Poll::Pending => Ok(false),
@@ -622,6 +639,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
                 self.is_closing = true;
             }
         }
+
         match self.keepalive.poll(cx, self.connection.pongs()) {
             Action::None => Ok(()),
             Action::Ping => {
@@ -645,10 +663,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
         if !is_in_use || self.handle.memory().is_budget_critical() {
             return false;
         }
+
         let unread = self.streams.iter().filter(|(_, open)| open.unread_bytes > 0);
         let worst = unread.max_by_key(|(_, open)| (!advances(open), open.unread_bytes));
         let Some((&stream, _)) = worst else { return false };
-        // After this reason, clients resume a watch, and do not repeat a write.
+
+        // After a reset with this code, clients resume a watch, and do not retry a write.
         self.connection.reset(stream, Reason::Internal);
         self.remove_stream(stream);
         true
@@ -660,8 +680,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
         let request_bytes = self.connection.held_bytes().saturating_sub(streams * STREAM_BYTES);
         self.handle.set_memory_bytes(request_bytes + self.unread_bytes);
         self.handle.memory().set_streams(streams);
+
         let is_idle = self.streams.is_empty();
-        if self.was_idle.replace(is_idle) != Some(is_idle) {
+        if self.was_idle != Some(is_idle) {
+            self.was_idle = Some(is_idle);
             match is_idle {
                 true => self.handle.set_idle(self.keepalive.last_read()),
                 false => self.handle.set_busy(),
@@ -671,15 +693,19 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
 
     fn drive(&mut self, cx: &mut Context<'_>) -> Result<(), Closed> {
         self.tasks.clear_waker();
-        (self.turn_input, self.awaits_input) = (0, false);
+        self.turn_input = 0;
+        self.awaits_input = false;
         self.connection.set_short_of_memory(self.handle.memory().is_budget_exceeded());
         self.connection.set_output_max(output_max(single_stream::connections()));
+
         if !self.input.is_empty() {
             self.process_input();
         }
+
         // Process input before the keep-alive timeout is checked.
         let mut has_input = self.read(cx)?;
         self.check_notices(cx)?;
+
         loop {
             let mut has_progress = std::mem::take(&mut has_input) || self.read(cx)?;
             has_progress |= self.poll_streams(cx);
@@ -688,9 +714,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
             if has_progress && !was_full && self.turn_input < INPUT_PER_TURN_BYTES {
                 continue;
             }
+
             if self.write_output(cx)? && self.connection.is_finished() {
                 return Err(Closed);
             }
+
             let can_read_again = was_full && !self.connection.is_output_full();
             if !can_read_again && !self.connection.has_drained() {
                 if has_progress {
@@ -699,6 +727,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
                 }
                 return Ok(());
             }
+
             if was_full {
                 self.unyielded_bytes += output_max(single_stream::connections());
                 if self.unyielded_bytes >= YIELD_BYTES {

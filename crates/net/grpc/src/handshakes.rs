@@ -12,7 +12,7 @@ const RECENT_MAX: usize = 64;
 /// An error may quote a certificate, which the other side chooses.
 const ERROR_CHARS_MAX: usize = 300;
 /// A failure is forgotten after this time. Clients of gRPC try again after at most two minutes.
-const MEMORY: Duration = Duration::from_secs(600);
+const RETENTION: Duration = Duration::from_secs(600);
 
 /// Returns why a handshake has failed, or `None` if the other side has only gone away, as a TCP health check does.
 pub fn reason(kind: &ErrorKind) -> Option<Reason> {
@@ -61,9 +61,11 @@ impl Handshakes {
         let State { counts, recent } = &mut *self.0.lock();
         *counts.entry(reason).or_default() += 1;
 
-        recent.retain(|(at, _)| now - *at < MEMORY);
+        recent.retain(|(at, _)| now - *at < RETENTION);
         let same = recent.iter().position(|(_, known)| known.address == address && known.reason == reason);
-        let count = same.and_then(|at| recent.remove(at)).map_or(0, |(_, known)| known.count) + 1;
+        let earlier = same.and_then(|at| recent.remove(at));
+        let count = earlier.map_or(0, |(_, known)| known.count) + 1;
+
         let error = error.chars().take(ERROR_CHARS_MAX).collect();
         recent.push_front((now, FailedHandshakes { address, reason, error, count, last_s_ago: 0 }));
         recent.truncate(RECENT_MAX);
@@ -77,7 +79,7 @@ impl Handshakes {
     /// Returns the recent failures, the latest first.
     pub fn recent(&self, now: Instant) -> Vec<FailedHandshakes> {
         let state = self.0.lock();
-        let recent = state.recent.iter().filter(|(at, _)| now - *at < MEMORY);
+        let recent = state.recent.iter().filter(|(at, _)| now - *at < RETENTION);
         recent
             .map(|(at, failed)| FailedHandshakes { last_s_ago: (now - *at).as_secs(), ..failed.clone() })
             .collect()
@@ -99,7 +101,7 @@ mod tests {
         let latest = &recent[0];
         assert_eq!((recent.len(), latest.error.len()), (64, 300));
         assert_eq!((latest.address.as_str(), latest.count, latest.last_s_ago), ("10.0.0.99", 2, 7));
-        assert!(handshakes.recent(start + MEMORY).is_empty());
+        assert!(handshakes.recent(start + RETENTION).is_empty());
         assert_eq!(handshakes.count(Reason::Refused), 101);
     }
 }

@@ -12,7 +12,7 @@ use crate::status::Status;
 /// The headers of a gRPC response with messages.
 pub static RESPONSE_HEADERS: LazyLock<Bytes> =
     LazyLock::new(|| grpc_headers(StatusCode::OK, &HeaderMap::new()));
-/// The same if the messages may be compressed with gzip.
+/// Like [`RESPONSE_HEADERS`], for messages that may be compressed with gzip.
 pub static GZIP_RESPONSE_HEADERS: LazyLock<Bytes> = LazyLock::new(|| {
     let encoding = (http::HeaderName::from_static("grpc-encoding"), http::HeaderValue::from_static("gzip"));
     grpc_headers(StatusCode::OK, &HeaderMap::from_iter([encoding]))

@@ -46,9 +46,10 @@ pub type HttpHandler = Arc<dyn Fn(Request<Incoming>, &Arc<Http1Connection>) -> R
 /// shrinks. Long reads from the socket go through the buffer of [`ReadAhead`] instead, which is freed when it is empty.
 const CLIENT_READ_BYTES_MAX: usize = 8 * 1024 - 1;
 
-type Heir = Box<dyn FnOnce(ReadAhead) -> BoxFuture<'static, ()> + Send>;
+/// Serves a socket in place of hyper.
+type Takeover = Box<dyn FnOnce(ReadAhead) -> BoxFuture<'static, ()> + Send>;
 
-/// What a handler may use of its connection.
+/// The parts of a connection that a handler may use.
 pub struct Http1Connection {
     /// The client.
     pub client: Client,
@@ -57,7 +58,7 @@ pub struct Http1Connection {
     /// A body that the handler has dropped before its end.
     unread_body: Mutex<Option<Incoming>>,
     /// See [`Http1Connection::take_over`].
-    heir: Mutex<Option<Heir>>,
+    takeover: Mutex<Option<Takeover>>,
     has_input_ended: watch::Sender<bool>,
     stage: Mutex<Stage>,
 }
@@ -131,7 +132,7 @@ impl Http1Connection {
         &self,
         respond: impl FnOnce(ReadAhead) -> BoxFuture<'static, ()> + Send + 'static,
     ) -> T {
-        *self.heir.lock() = Some(Box::new(respond));
+        *self.takeover.lock() = Some(Box::new(respond));
         std::future::pending().await
     }
 
@@ -157,7 +158,8 @@ pub struct Memory {
 impl Memory {
     /// Changes the size of this share.
     pub fn set(&mut self, bytes: usize) {
-        let change = bytes.wrapping_sub(std::mem::replace(&mut self.bytes, bytes));
+        let change = bytes.wrapping_sub(self.bytes);
+        self.bytes = bytes;
         if change != 0 {
             let total = self.connection.memory_bytes.fetch_add(change, Relaxed).wrapping_add(change);
             self.connection.handle.set_memory_bytes(total);
@@ -213,8 +215,8 @@ impl BodySource for Discardable {
 
 impl Drop for Discardable {
     fn drop(&mut self) {
-        let is_due = self.is_coming && *self.connection.stage.lock() == Stage::Handling;
-        *self.connection.unread_body.lock() = self.body.take_if(|body| is_due && !body.is_end_stream());
+        let must_discard = self.is_coming && *self.connection.stage.lock() == Stage::Handling;
+        *self.connection.unread_body.lock() = self.body.take_if(|body| must_discard && !body.is_end_stream());
     }
 }
 
@@ -244,6 +246,7 @@ impl http_body::Body for TrackedBody {
             }
             _ => {}
         }
+
         let count = |bytes: Bytes| {
             if bytes.len() < COUNTED_CHUNK_BYTES_MIN {
                 return bytes;
@@ -282,20 +285,21 @@ pub async fn serve(
     // Only the connections of peers expire. They are few, and carry snapshots.
     let read_bytes_max = if limits.idle_timeout.is_some() { usize::MAX } else { CLIENT_READ_BYTES_MAX };
     let socket = ReadAhead::new(socket, buffered, read_bytes_max, handle.memory().clone());
-    let (memory_bytes, unread_body, heir, has_input_ended, stage) = Default::default();
     let shared = Arc::new(Http1Connection {
         client,
         handle: handle.clone(),
-        memory_bytes,
-        unread_body,
-        heir,
-        has_input_ended,
-        stage,
+        memory_bytes: AtomicUsize::new(0),
+        unread_body: Mutex::default(),
+        takeover: Mutex::default(),
+        has_input_ended: Default::default(),
+        stage: Mutex::default(),
     });
+
     let service = service_fn(|request| {
         handle.set_busy();
         *shared.stage.lock() = Stage::Handling;
-        let (response, memory) = (handler(request, &shared), shared.memory());
+        let response = handler(request, &shared);
+        let memory = shared.memory();
         async move {
             let mut response = response.await;
             if !memory.connection.discard_unread_body().await {
@@ -314,6 +318,7 @@ pub async fn serve(
         .timer(TokioTimer::new())
         .header_read_timeout(limits.idle_timeout)
         .serve_connection(TokioIo::new(socket.clone()), service);
+
     let mut has_responded = false;
     let serving = async {
         let mut connection = Pin::new(&mut connection);
@@ -328,7 +333,7 @@ pub async fn serve(
                 has_responded = ended.err().is_none_or(|error| error.is_parse());
             }
             // The handler has just run in this task, so no waker is needed.
-            () = std::future::poll_fn(|_| if shared.heir.lock().is_some() { Poll::Ready(()) } else { Poll::Pending }) => {}
+            () = std::future::poll_fn(|_| if shared.takeover.lock().is_some() { Poll::Ready(()) } else { Poll::Pending }) => {}
             () = std::future::poll_fn(|cx| socket.poll_closed(cx)) => shared.finish(connection.as_mut()).await,
             () = head_timeout(&socket, &handle, limits.header_read_timeout) => {}
             () = handle.close_requested() => {
@@ -343,9 +348,10 @@ pub async fn serve(
         () = serving => {}
         () = handle.force_close_requested() => handle.report(refusals::STALLED_CLIENT, shared.client.remote),
     }
+
     socket.unread(&connection.into_parts().read_buf);
-    let heir = shared.heir.lock().take();
-    if let Some(respond) = heir {
+    let takeover = shared.takeover.lock().take();
+    if let Some(respond) = takeover {
         tokio::select! {
             () = respond(socket) => {}
             () = handle.force_close_requested() => handle.report(refusals::STALLED_CLIENT, shared.client.remote),

@@ -16,12 +16,15 @@ use tokio::time::{Instant, sleep, timeout};
 use super::listener::{AcceptedSocket, Listener};
 use super::server::Intake;
 
-/// Time between two looks at the sockets whose first bytes are missing.
+/// Interval in which sockets are checked whose first bytes have not arrived.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// gRPC clients give up a connection attempt after 20 s.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(60);
+const TLS_HEADER_BYTES: usize = 5;
+/// The first byte of a TLS connection.
+const TLS_HANDSHAKE_RECORD: u8 = 22;
 /// The largest TLS record with its header.
-const PEEK_BYTES: usize = 5 + (16 << 10);
+const PEEK_BYTES: usize = TLS_HEADER_BYTES + (16 << 10);
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Protocol {
@@ -82,9 +85,8 @@ impl Interim {
                 self.http.serve(one.socket).await;
             }
 
-            if held.len() > self.held_max
-                || held.front().is_some_and(|one| one.since.elapsed() > HOLD_TIMEOUT)
-            {
+            let is_full = held.len() > self.held_max;
+            if is_full || held.front().is_some_and(|oldest| oldest.since.elapsed() > HOLD_TIMEOUT) {
                 held.pop_front();
             }
         }
@@ -110,11 +112,11 @@ fn peek(socket: &AcceptedSocket) -> Protocol {
     }
 }
 
-/// Tells gRPC by the first bytes: the preface of HTTP/2, or a TLS handshake that rules out HTTP/1.
+/// Recognizes gRPC by the first bytes: the preface of HTTP/2, or a TLS handshake that rules out HTTP/1.
 fn classify(start: &[u8]) -> Protocol {
     match start {
         [b'P', b'R', b'I', ..] => Protocol::Grpc,
-        [22, _, _, high, low, rest @ ..] => {
+        [TLS_HANDSHAKE_RECORD, _, _, high, low, rest @ ..] => {
             let len = usize::from(u16::from_be_bytes([*high, *low]));
             match rest.get(..len).map(offered_protocols) {
                 None => Protocol::Undecided,
@@ -122,7 +124,7 @@ fn classify(start: &[u8]) -> Protocol {
                 Some(_) => Protocol::Other,
             }
         }
-        _ if start.len() < 5 => Protocol::Undecided,
+        _ if start.len() < TLS_HEADER_BYTES => Protocol::Undecided,
         _ => Protocol::Other,
     }
 }

@@ -43,13 +43,13 @@ impl Keepalive {
     /// Starts the timer. Must be called inside a runtime.
     pub fn new(limits: &Limits) -> Keepalive {
         let interval = limits.keepalive_interval;
+        let is_enabled = !interval.is_zero() && !limits.keepalive_timeout.is_zero();
         Keepalive {
             interval,
             timeout: limits.keepalive_timeout,
             ping_interval_min: limits.ping_interval_min,
             last_read: Instant::now(),
-            timer: (!interval.is_zero() && !limits.keepalive_timeout.is_zero())
-                .then(|| Box::pin(tokio::time::sleep(interval))),
+            timer: is_enabled.then(|| Box::pin(tokio::time::sleep(interval))),
             pongs_at_ping: None,
             last_ping: None,
             strikes: 0,
@@ -76,7 +76,8 @@ impl Keepalive {
     pub fn is_ping_flood(&mut self, streams: usize) -> bool {
         let now = Instant::now();
         let interval = if streams == 0 { IDLE_PING_INTERVAL } else { self.ping_interval_min };
-        if self.last_ping.replace(now).is_some_and(|last| now < last + interval) {
+        let previous_ping = self.last_ping.replace(now);
+        if previous_ping.is_some_and(|previous| now < previous + interval) {
             self.strikes += 1;
         }
         self.strikes > STRIKES_MAX

@@ -52,5 +52,5 @@ impl MessageCounter for () {
 }
 
 /// Metadata with which a watch stream declines the extra notifications after a progress request. A proxy sends it, because
-/// it could not tell those from the periodic ones, which all its clients get.
+/// it could not distinguish the extra notifications from the periodic ones, which all its clients get.
 pub const NO_EXTRA_PROGRESS: &str = "balsa-no-extra-progress";

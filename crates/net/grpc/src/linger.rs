@@ -12,8 +12,8 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum input that is discarded: the window of an HTTP/2 connection.
 const INPUT_BYTES_MAX: u64 = 4 << 20;
 
-/// Closes the sending side at once, and discards the input until it ends. Gives up when the server stops or needs the
-/// place for another connection, but not within `delivery` of the last transfer.
+/// Closes the sending side at once, and discards the input until it ends. Gives up when the server stops or has to
+/// admit another connection, but not within `delivery` of the last transfer.
 pub async fn close(
     mut socket: impl AsyncRead + AsyncWrite + Unpin,
     handle: &ConnectionHandle,

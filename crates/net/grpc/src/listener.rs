@@ -117,10 +117,12 @@ fn bind_tcp(url: &Url, reuse_port: bool) -> Result<Listener, Box<dyn Error + Sen
     };
     let addresses = nonblocking::net::lookup_blocking(&format!("[{host}]:{port}"))
         .map_err(|e| format!("listen tcp: {e}"))?;
+
     // If a name has several addresses, use only one, preferably IPv4. The others are not used as a fallback if the port
     // is in use.
     let ipv4 = addresses.iter().find(|address| address.is_ipv4());
     let address = ipv4.or(addresses.first()).ok_or_else(|| format!("lookup {host}: no such host"))?;
+
     let listen = || {
         let (socket, address) = socket_for(*address)?;
         // Go sets SO_REUSEADDR on every listener, so that a restart does not have to wait. `--socket-reuse-address`
@@ -133,10 +135,12 @@ fn bind_tcp(url: &Url, reuse_port: bool) -> Result<Listener, Box<dyn Error + Sen
             // Errors are ignored, because this is only an optimization.
             let _ = sockopt::set_tcp_congestion(&socket, "reno");
         }
+
         // Accepted connections inherit these options.
         #[cfg(target_os = "linux")]
         limit_unsent(&socket);
         set_keepalive(&socket)?;
+
         socket.bind(address)?;
         socket.listen(BACKLOG)
     };
@@ -163,19 +167,21 @@ pub fn set_keepalive(socket: impl AsFd) -> io::Result<()> {
     Ok(())
 }
 
-/// Keeps the kernel from taking megabytes that it cannot send yet. They would hide the progress of a slow reader.
+/// Keeps the kernel from buffering megabytes that it cannot send yet. They would hide the progress of a slow reader.
 #[cfg(target_os = "linux")]
 fn limit_unsent(socket: impl AsFd) {
     use nix::libc;
     use nix::sys::socket::{setsockopt, sockopt::SetUsize};
 
+    const UNSENT_BYTES_MAX: usize = 256 << 10;
     #[derive(Clone)]
     struct UnsentMax;
     nix::setsockopt_impl!(UnsentMax, libc::IPPROTO_TCP, libc::TCP_NOTSENT_LOWAT, usize, SetUsize);
-    let _ = setsockopt(&socket, UnsentMax, &(256 << 10));
+
+    let _ = setsockopt(&socket, UnsentMax, &UNSENT_BYTES_MAX);
 }
 
-/// Lets the kernel repeat a lost packet after 50 ms instead of 200 ms beyond the round trip, and on a quiet connection
+/// Lets the kernel retransmit a lost packet after 50 ms instead of 200 ms beyond the round trip, and on a quiet connection
 /// without doubling each pause. Errors are ignored, because the first option needs Linux 6.15.
 #[cfg(target_os = "linux")]
 fn retransmit_early(socket: impl AsFd) {
@@ -192,7 +198,7 @@ fn retransmit_early(socket: impl AsFd) {
     let _ = sockopt::set_tcp_thin_linear_timeouts(&socket, true);
 }
 
-/// Makes a TCP connection fail if the other side acknowledges no data for this time, and try hard until then.
+/// Makes a TCP connection fail if the other side acknowledges no data for this time, and retransmit early until then.
 #[cfg(target_os = "linux")]
 pub fn set_user_timeout(socket: impl AsFd, after: Duration) -> io::Result<()> {
     retransmit_early(&socket);
@@ -229,6 +235,7 @@ fn bind_unix(path: &str) -> Result<Listener, OpError> {
     {
         return Err(OpError::file("remove", path)(e));
     }
+
     let listen = || -> io::Result<Listener> {
         let socket = UnixSocket::new_stream()?;
         socket.bind(path)?;

@@ -26,13 +26,14 @@ pub(crate) const EARNED_PAUSE_MAX: Duration = Duration::from_secs(10);
 pub(crate) const UPLOAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// Memory is measured in multiples of this size, so that most requests touch no shared counter.
 const STEP_BYTES: usize = 64 << 10;
-/// Likewise for open streams. A connection with fewer can always open another one.
+/// Open streams are counted in multiples of this number. A connection with fewer can always open another one.
 const STEP_STREAMS: usize = 64;
 /// The budget permits one open stream for this many bytes. A stream takes about four times as much.
 const BYTES_PER_STREAM: usize = 640;
 /// Each [`Stage`] has a pool for short messages, for long ones, and for those that exceed a pool.
 const SIZES: usize = 3;
-const POOLS: usize = 3 * SIZES;
+const STAGES: usize = 3;
+const POOLS: usize = STAGES * SIZES;
 
 /// What memory is reserved for. A call reserves in this order, and once for each stage, so that no deadlock can occur.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -145,7 +146,8 @@ impl Pool {
 impl Progress {
     #[inline]
     fn add(&self, bytes: usize, budget: &Budget) {
-        if self.bytes.fetch_add(bytes, Relaxed) % PROGRESS_BYTES + bytes >= PROGRESS_BYTES {
+        let before = self.bytes.fetch_add(bytes, Relaxed);
+        if before % PROGRESS_BYTES + bytes >= PROGRESS_BYTES {
             self.touch(budget);
         }
     }
@@ -221,8 +223,15 @@ impl Budget {
         self.start.elapsed().as_millis() as u64
     }
 
+    /// Returns the index of the pool for a message.
     fn pool_of(&self, stage: Stage, bytes: usize) -> usize {
-        let size = if bytes <= SHORT_BYTES_MAX { 0 } else { 1 + usize::from(bytes > self.max_bytes / 2) };
+        let size = if bytes <= SHORT_BYTES_MAX {
+            0
+        } else if bytes <= self.max_bytes / 2 {
+            1
+        } else {
+            2
+        };
         SIZES * stage as usize + size
     }
 }
@@ -236,8 +245,8 @@ impl Account {
     /// Reserves memory if that needs no waiting.
     pub fn try_reserve(&self, stage: Stage, bytes: usize) -> Option<Reservation> {
         let within_allowance = |used: usize| used.checked_add(bytes).filter(|sum| *sum <= ALLOWANCE_BYTES);
-        if (stage != Stage::Request || bytes <= STEP_BYTES)
-            && self.0.allowance_bytes.try_update(Relaxed, Relaxed, within_allowance).is_ok()
+        let may_use_allowance = stage != Stage::Request || bytes <= STEP_BYTES;
+        if may_use_allowance && self.0.allowance_bytes.try_update(Relaxed, Relaxed, within_allowance).is_ok()
         {
             return Some(Reservation { account: self.clone(), pool: None, bytes, awaits_client: false });
         }
@@ -269,12 +278,15 @@ impl Account {
         let _waits_for_others = Counted::new(&shared.waiters);
         let shared_permit = shared.free_kib.acquire_many(shared.cost_kib(bytes)).await;
         // The semaphores are never closed.
-        [own_permit, shared_permit].into_iter().flatten().for_each(|permit| permit.forget());
+        for permit in [own_permit, shared_permit].into_iter().flatten() {
+            permit.forget();
+        }
 
         self.0.socket.touch(&self.0.budget);
         self.reservation(at, bytes)
     }
 
+    /// Returns this connection's share of a pool, and the pool itself.
     fn pools(&self, at: usize) -> [&Pool; 2] {
         [&self.0.shares[at].pool, &self.0.budget.pools[at]]
     }
@@ -352,6 +364,7 @@ impl Account {
             if share.transfers.load(Acquire) == 0 || !is_needed {
                 continue;
             }
+
             let progress_ms = share.progress.stalls_at_ms(budget);
             if at / SIZES != Stage::Response as usize || sends_conversion {
                 since_ms = since_ms.min(progress_ms.max(socket_ms));
@@ -394,8 +407,12 @@ impl Reservation {
 
     /// Sets whether it is up to the client to send or read the message. Only then can the connection stall.
     pub fn set_awaits_client(&mut self, awaits_client: bool) {
-        let has_changed = std::mem::replace(&mut self.awaits_client, awaits_client) != awaits_client;
-        let Some(share) = self.share().filter(|_| has_changed) else { return };
+        if self.awaits_client == awaits_client {
+            return;
+        }
+        self.awaits_client = awaits_client;
+
+        let Some(share) = self.share() else { return };
         if !awaits_client {
             share.transfers.fetch_sub(1, Relaxed);
             return;
@@ -455,6 +472,7 @@ impl Drop for Reservation {
             // The responses of this connection could not advance meanwhile.
             self.account.0.shares.iter().for_each(|share| share.progress.touch(&self.account.0.budget));
         }
+
         self.set_awaits_client(false);
         self.account.0.reserved_bytes.fetch_sub(self.bytes, Relaxed);
         for pool in self.account.pools(at) {

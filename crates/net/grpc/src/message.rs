@@ -156,6 +156,7 @@ impl Batch {
             let copied = rest.iter().map(Bytes::len).filter(|len| *len < ZERO_COPY_MIN_BYTES).sum::<usize>();
             self.open.reserve(FRAME_HEADER_BYTES + head_len + copied);
         }
+
         self.messages += 1;
         self.len_bytes += len;
         put_frame_header(&mut self.open, len);
@@ -207,7 +208,7 @@ impl Message {
         Message::Framed(out.into())
     }
 
-    /// Returns no message. A stream sends its headers then, which otherwise wait for its first message.
+    /// Returns an empty batch. It makes a stream send its headers, which otherwise wait for the first message.
     pub fn none() -> Message {
         Message::Batch(Batch::default())
     }
@@ -247,7 +248,9 @@ pub const FRAME_HEADER_BYTES: usize = 5;
 
 /// Writes the tag and length of a record: field 2, wire type 2.
 pub(crate) fn put_record_header(out: &mut impl BufMut, len: usize) {
-    out.put_u8(0x12);
+    const RECORD_TAG: u8 = 0x12;
+
+    out.put_u8(RECORD_TAG);
     prost::encoding::encode_varint(len as u64, out);
 }
 

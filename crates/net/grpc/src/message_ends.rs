@@ -25,6 +25,7 @@ impl MessageEnds {
         if let Some((head, rest)) = self.complete_held(&mut chunk) {
             connection.send_joined(stream, head, rest);
         }
+
         let unsent = connection.send_pieces(stream, chunk, |rest| self.advance(rest));
         // A reference would keep the whole chunk alive, with the memory that is reserved for it.
         self.held = Bytes::copy_from_slice(&unsent);
@@ -45,8 +46,8 @@ impl MessageEnds {
         None
     }
 
-    /// Passes the beginning of `bytes` that belongs to the current message, and returns its length. Returns 0 if `bytes`
-    /// must be held.
+    /// Advances over the beginning of `bytes` that belongs to the current message, and returns its length. Returns 0 if
+    /// `bytes` must be held.
     fn advance(&mut self, bytes: &[u8]) -> usize {
         if self.bytes_left == 0 {
             let Some(message_len) = message_len(bytes) else { return 0 };

@@ -30,7 +30,7 @@ struct State {
     is_reader_waiting: bool,
     /// When the reader got the first byte since the last write.
     unanswered_since: Option<Instant>,
-    /// Most that the reader gets at a time. hyper doubles its buffer after each read that fills it, and keeps it.
+    /// Maximum length of one read. hyper doubles its buffer after each read that fills it, and keeps it.
     read_bytes_max: usize,
     /// Counts the progress of the client.
     memory: Account,
@@ -71,12 +71,14 @@ impl ReadAhead {
         if std::mem::take(is_reader_waiting) {
             return Poll::Pending;
         }
+
         while ahead.len() < AHEAD_BYTES_MAX {
             // The first read is short, so that an idle connection has no large buffer.
             if !ahead.is_empty() && ahead.len() == ahead.capacity() {
                 ahead.reserve(AHEAD_BYTES_MAX);
             }
-            if !matches!(ready!(pin!(socket.read_buf(ahead)).poll(cx)), Ok(1..)) {
+            let read = ready!(pin!(socket.read_buf(ahead)).poll(cx));
+            if !matches!(read, Ok(1..)) {
                 return Poll::Ready(());
             }
         }
@@ -86,9 +88,9 @@ impl ReadAhead {
 
 /// Reads what is available. After an error, the next read fails or finds the end of the connection.
 fn fill(socket: &mut Socket, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) {
-    while let room @ 1.. = buf.remaining() {
+    while let free_bytes @ 1.. = buf.remaining() {
         let read = Pin::new(&mut *socket).poll_read(cx, buf);
-        if !matches!(read, Poll::Ready(Ok(()))) || buf.remaining() == room {
+        if !matches!(read, Poll::Ready(Ok(()))) || buf.remaining() == free_bytes {
             return;
         }
     }
@@ -105,7 +107,8 @@ impl AsyncRead for ReadAhead {
 impl AsyncRead for State {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let State { socket, ahead, is_reader_waiting, unanswered_since, memory, .. } = self.get_mut();
-        let room = buf.remaining();
+        let free_bytes = buf.remaining();
+
         let read = if ahead.is_empty() {
             Pin::new(socket).poll_read(cx, buf)
         } else {
@@ -121,11 +124,12 @@ impl AsyncRead for State {
             }
             Poll::Ready(Ok(()))
         };
+
         *is_reader_waiting = read.is_pending();
-        if buf.remaining() < room {
+        if buf.remaining() < free_bytes {
             unanswered_since.get_or_insert_with(Instant::now);
         }
-        memory.count_transferred(room - buf.remaining());
+        memory.count_transferred(free_bytes - buf.remaining());
         read
     }
 }

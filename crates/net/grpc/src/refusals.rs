@@ -61,6 +61,7 @@ impl Refusals {
         let mut all = self.tallies.lock();
         let tally = all.entry(limit.name).or_default();
         tally.count += 1;
+
         if tally.logged_at.is_some_and(|at| at.elapsed() < LOG_INTERVAL) {
             return;
         }

@@ -70,11 +70,12 @@ impl BodySender {
     /// Appends received data. `end` marks the last chunk. Returns false if the handler has dropped the body.
     pub fn push(&self, bytes: Bytes, end: bool) -> bool {
         self.update(|body| {
-            if body.is_dropped {
-            } else if body.first.is_empty() && body.more.is_empty() {
-                body.first = bytes;
-            } else {
-                body.more.extend_from_slice(&bytes);
+            if !body.is_dropped {
+                if body.first.is_empty() && body.more.is_empty() {
+                    body.first = bytes;
+                } else {
+                    body.more.extend_from_slice(&bytes);
+                }
             }
             body.is_complete |= end;
         })
@@ -132,6 +133,7 @@ impl RequestBody {
                 return Poll::Ready(data);
             }
         };
+
         let mut body = streaming.body.lock();
         if let Some(bytes) = body.take() {
             streaming.taken += bytes.len();
@@ -145,12 +147,15 @@ impl RequestBody {
         if body.is_aborted {
             return Poll::Ready(Err(Aborted));
         }
+
         if !body.waker.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
             body.waker = Some(cx.waker().clone());
         }
         drop(body);
+
         if streaming.taken > streaming.requested_at {
             streaming.requested_at = streaming.taken;
+            // An entry of 0 bytes asks the connection to extend the window.
             streaming.released.add(streaming.stream, 0);
         }
         Poll::Pending

@@ -24,7 +24,8 @@ use crate::trailers::{ok_trailers, status_trailers};
 const CHUNK_BYTES: usize = 32 * 1024;
 /// A message with a reservation is sent in pieces of at most this size, each of which shows that the client reads.
 const RESERVED_PIECE_BYTES: usize = 64 * 1024;
-/// Parts of other messages than a [batch](crate::message::Batch) are not copied from this size on. A message that fits into one frame must be one chunk, as in gRPC for Go.
+/// Parts of other messages than a [batch](crate::message::Batch) are not copied from this size on. A message that fits
+/// into one frame must be one chunk, as in gRPC for Go.
 const FRAME_BYTES: usize = http2::PAYLOAD_MAX;
 
 /// Maximum size of messages that are compressed. gRPC permits uncompressed messages in any stream, and compressing
@@ -91,10 +92,10 @@ pub enum StreamResponse {
     Http(Box<http::Response<Body>>),
     /// The request is not a valid gRPC call.
     Rejected(StatusCode, Status),
-    /// A status after which the client repeats the call. If that goes on, the connection ends gracefully, so that a load
+    /// A status after which the client retries the call. If that goes on, the connection ends gracefully, so that a load
     /// balancer can choose another server.
     Redirected(Status),
-    /// `REFUSED_STREAM`. gRPC repeats the call once, so it must not have had any effect.
+    /// `REFUSED_STREAM`. gRPC retries the call once, so it must not have had any effect.
     Refused {
         /// Whether the connection also ends, and the client's next attempt to connect fails.
         dismisses: bool,
@@ -113,10 +114,18 @@ pub struct Unary {
     partial_chunk: Vec<u8>,
     records: Records,
     tail: Bytes,
-    trailers: bool,
+    trailers: Trailers,
     /// Why the remaining records could not be read.
     error: Option<Status>,
     memory: Option<Reservation>,
+}
+
+/// Whether a [`Unary`] still has to yield the status of its call.
+#[derive(Clone, Copy)]
+enum Trailers {
+    Pending,
+    /// The status has been sent, or the message is part of a stream.
+    None,
 }
 
 /// Result of polling a source: a message, an error status, or the end of the stream.
@@ -142,7 +151,7 @@ impl Body {
 
     /// Creates a body of one message, followed by status OK.
     pub fn unary(message: Message) -> Body {
-        Body::Unary(Unary::new(message, true))
+        Body::Unary(Unary::new(message, Trailers::Pending))
     }
 
     /// Returns the memory that the rest of a unary message takes, in bytes.
@@ -188,7 +197,8 @@ impl Body {
 
     /// Returns whether [`next_chunk`](Self::next_chunk) continues a message.
     pub fn has_more(&self) -> bool {
-        matches!(self, Body::Unary(unary) if !(unary.first.is_empty() && unary.ready.is_empty() && unary.is_encoded()))
+        let Body::Unary(unary) = self else { return false };
+        !unary.first.is_empty() || !unary.ready.is_empty() || !unary.is_encoded()
     }
 
     /// Returns a second reader of the rest of a [`Body::Unary`], which shares its memory. For other bodies it is empty.
@@ -224,13 +234,16 @@ impl Body {
             Body::Unary(unary) if unary.is_compressible() => unary,
             other => return other,
         };
+
         let mut message = Vec::new();
         while let Some(piece) = unary.next() {
             message.extend_from_slice(&piece);
         }
+
         let compressed = compress(message.get(FRAME_HEADER_BYTES..).unwrap_or_default());
         let mut out = BytesMut::with_capacity(FRAME_HEADER_BYTES + compressed.len());
         put_frame_header(&mut out, compressed.len());
+        // The first byte of the frame header marks the message as compressed.
         out[0] = 1;
         out.put_slice(&compressed);
         Body::Unary(Unary { first: out.freeze(), ..unary })
@@ -246,7 +259,7 @@ impl Body {
 }
 
 impl Unary {
-    fn new(message: Message, trailers: bool) -> Unary {
+    fn new(message: Message, trailers: Trailers) -> Unary {
         let len = message.encoded_len();
         match message {
             Message::Reserved(reserved) => {
@@ -267,7 +280,8 @@ impl Unary {
             }
             Message::Batch(batch) => Unary::from_chunks(batch.into_pieces(), trailers),
             Message::List { head, records, tail } => {
-                let mut out = BytesMut::with_capacity((5 + len).min(CHUNK_BYTES + FRAME_BYTES));
+                let mut out =
+                    BytesMut::with_capacity((FRAME_HEADER_BYTES + len).min(CHUNK_BYTES + FRAME_BYTES));
                 put_frame_header(&mut out, len);
                 out.put_slice(&head);
                 let mut unary =
@@ -278,7 +292,7 @@ impl Unary {
         }
     }
 
-    fn from_chunks(ready: VecDeque<Bytes>, trailers: bool) -> Unary {
+    fn from_chunks(ready: VecDeque<Bytes>, trailers: Trailers) -> Unary {
         Unary {
             first: Bytes::new(),
             ready,
@@ -305,6 +319,7 @@ impl Unary {
             // Release the resources of the source.
             self.records = Vec::new().into();
         }
+
         while let Records::InMemory(records) = &mut self.records
             && let Some(record) = records.next()
         {
@@ -323,6 +338,7 @@ impl Unary {
                 return;
             }
         }
+
         out.put_slice(&std::mem::take(&mut self.tail));
         if !out.is_empty() {
             self.ready.push_back(out.freeze());
@@ -390,8 +406,10 @@ impl Chunks for Stream {
                     return Poll::Ready(Chunk::Data(bytes));
                 }
                 self.status = unary.error.take().map(Err);
-                (self.current, self.last_chunk_bytes) = (None, 0);
+                self.current = None;
+                self.last_chunk_bytes = 0;
             }
+
             if let Some(status) = self.status.take() {
                 self.done = true;
                 return Poll::Ready(Chunk::Status(status));
@@ -399,11 +417,12 @@ impl Chunks for Stream {
             if self.done {
                 return Poll::Ready(Chunk::End);
             }
+
             match std::task::ready!((self.source)(cx)) {
                 Some(Ok(message)) if message.count() == 0 => return Poll::Ready(Chunk::Data(Bytes::new())),
                 Some(Ok(message)) => {
                     self.stats.count_sent(message.count(), message.encoded_len());
-                    self.current = Some(Unary::new(message, false));
+                    self.current = Some(Unary::new(message, Trailers::None));
                 }
                 Some(Err(status)) => self.status = Some(Err(status)),
                 None => self.status = Some(Ok(())),
@@ -426,8 +445,8 @@ impl Body {
             return Poll::Ready(Chunk::Data(bytes));
         }
         match self {
-            Body::Unary(Unary { trailers: trailers @ true, error, .. }) => {
-                *trailers = false;
+            Body::Unary(Unary { trailers: trailers @ Trailers::Pending, error, .. }) => {
+                *trailers = Trailers::None;
                 Poll::Ready(Chunk::Status(error.take().map_or(Ok(()), Err)))
             }
             Body::Stream(stream) => stream.poll(cx),
@@ -513,7 +532,7 @@ mod tests {
                 records: records.into(),
                 tail: Bytes::from_static(b"\x20\x32"),
             };
-            let (sent, longest) = drain(Unary::new(list, true));
+            let (sent, longest) = drain(Unary::new(list, Trailers::Pending));
             assert_eq!(sent[0], 0);
             assert_eq!(sent[1..5], u32::try_from(whole.len()).unwrap().to_be_bytes());
             assert_eq!(&sent[5..], &whole[..]);
@@ -535,6 +554,6 @@ mod tests {
         }
         let message = Message::Batch(batch);
         assert_eq!((message.count(), message.encoded_len() + 4 * 5), (4, expected.len()));
-        assert_eq!(drain(Unary::new(message, false)).0, expected);
+        assert_eq!(drain(Unary::new(message, Trailers::None)).0, expected);
     }
 }

@@ -45,24 +45,24 @@ impl Security {
                 (acceptor, *role)
             }
         };
+
         // Box the future, because the handshake needs much more memory than the connection afterwards.
         match Box::pin(acceptor.accept(tls::LongReads::new(socket), remote.address())).await {
             Ok((stream, certificate)) => Some((Socket::Tls(Box::new(stream)), certificate)),
             Err(rejected) => {
-                if let Some(reason) = handshakes::reason(&rejected.kind) {
-                    let failed = if role == Role::Peer {
-                        &refusals.peer_handshakes
-                    } else {
-                        &refusals.client_handshakes
-                    };
-                    let host = remote.ip().map_or_else(|| "local".into(), |ip| ip.to_string());
-                    failed.add(host, reason, &rejected.error, Instant::now());
-                }
+                count_rejection(role, remote, &rejected, refusals);
                 log_rejection(role, remote, rejected);
                 None
             }
         }
     }
+}
+
+fn count_rejection(role: Role, remote: Remote, rejected: &Rejected, refusals: &Refusals) {
+    let Some(reason) = handshakes::reason(&rejected.kind) else { return };
+    let failed = if role == Role::Peer { &refusals.peer_handshakes } else { &refusals.client_handshakes };
+    let host = remote.ip().map_or_else(|| "local".into(), |ip| ip.to_string());
+    failed.add(host, reason, &rejected.error, Instant::now());
 }
 
 fn log_rejection(role: Role, remote: Remote, rejected: Rejected) {
@@ -72,12 +72,14 @@ fn log_rejection(role: Role, remote: Remote, rejected: Rejected) {
         Role::Client | Role::Metrics => "client",
         Role::Peer => "peer",
     };
+
     let mut line = log::line!(Warn, logger: "", format!("rejected connection on {side} endpoint"),
         "remote-addr" = remote.to_string(),
         "server-name" = rejected.server_name);
     if rejected.is_silent {
         line.level = log::Level::Debug;
     }
+
     let lists = [("ip-addresses", rejected.ip_addresses), ("dns-names", rejected.dns_names)];
     let lists = lists.into_iter().filter_map(|(name, list)| Some((name.into(), log::Value::from(list?))));
     line.fields.extend(lists);

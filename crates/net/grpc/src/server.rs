@@ -24,12 +24,17 @@ use super::{linger, single_stream};
 
 /// Capacity of the queue of accepted sockets of an event loop. While the queue is full, the listener does not accept.
 const ACCEPTED_MAX: usize = 256;
+/// Pause after a listener has failed to accept a connection.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(10);
+/// A failing listener is logged after a second of failures, and then about once a minute.
+const FAILURES_BEFORE_LOG: u64 = 100;
+const FAILURES_BETWEEN_LOGS: u64 = 6000;
 /// The limits of [`Server::listen_with_reserve`], which suffice for probes and scrapes.
 const RESERVE_CONNECTIONS: usize = 8;
 const RESERVE_BYTES: usize = 32 << 20;
 /// Time for open connections to complete their requests after a shutdown was requested.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
-/// That time while a download such as a snapshot advances. It is what Go etcd gives all requests by default.
+/// [`DRAIN_TIMEOUT`] while a download such as a snapshot advances. It is what Go etcd gives all requests by default.
 const TRANSFER_DRAIN_TIMEOUT: Duration = Duration::from_secs(7);
 /// Time for the end of a download to reach a client of HTTP/2, whose window updates would reset a closed socket.
 const DELIVERY_TIME: Duration = Duration::from_secs(1);
@@ -102,15 +107,19 @@ impl Server {
         stop: watch::Receiver<bool>,
         on_start: Arc<dyn Fn(usize) + Send + Sync>,
     ) -> std::io::Result<Server> {
-        let (mut loops, mut threads) = (Vec::new(), Vec::new());
+        let mut loops = Vec::new();
+        let mut threads = Vec::new();
         let tracker = ConnectionTracker::new(limits.connections_max, limits.memory_max_bytes, refusals);
         for at in 0..count.max(1) {
             let (sockets, accepted_sockets) = mpsc::channel(ACCEPTED_MAX);
             let connections = Arc::new(AtomicUsize::new(0));
+
             // The runtime is handed over later. A thread that cannot start would drop it, which panics in a task.
             let (hand_over, handed_over) = tokio::sync::oneshot::channel::<tokio::runtime::Runtime>();
             let open = connections.clone();
-            let (stop, on_start, tracker) = (stop.clone(), on_start.clone(), tracker.clone());
+            let stop = stop.clone();
+            let on_start = on_start.clone();
+            let tracker = tracker.clone();
             let run = move || {
                 let Ok(runtime) = handed_over.blocking_recv() else { return };
                 runtime.block_on(async move {
@@ -125,11 +134,13 @@ impl Server {
                 // network mount.
                 nonblocking::blocking::drain(BLOCKING_TASKS_TIMEOUT);
             };
+
             threads.push(std::thread::Builder::new().name(format!("{name}-{at}")).spawn(run)?);
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             loops.push(EventLoop { runtime: runtime.handle().clone(), sockets, connections });
             let _ = hand_over.send(runtime);
         }
+
         Ok(Server { loops: Arc::new(loops), tracker, threads, stop })
     }
 
@@ -163,7 +174,10 @@ impl Server {
     }
 
     fn accept(&self, listener: Listener, service: Service, reserve: Option<Arc<ConnectionTracker>>) {
-        let (loops, tracker, mut stop) = (self.loops.clone(), self.tracker.clone(), self.stop.clone());
+        let loops = self.loops.clone();
+        let tracker = self.tracker.clone();
+        let mut stop = self.stop.clone();
+
         // Each listener may accept one connection above the limit, which then waits until another one is closed.
         let accept = async move || {
             let socket = listener.accept().await?;
@@ -173,6 +187,7 @@ impl Server {
             };
             std::io::Result::Ok((socket, handle))
         };
+
         tokio::spawn(async move {
             let mut failures = 0_u64;
             loop {
@@ -189,14 +204,13 @@ impl Server {
                     // pause.
                     Err(error) => {
                         failures += 1;
-                        // After a second of failures, and then about once a minute.
-                        if failures % 6000 == 100 {
+                        if failures % FAILURES_BETWEEN_LOGS == FAILURES_BEFORE_LOG {
                             logging::error!(
                                 "listener failed; retrying. Check the limit of open files",
                                 "error" = error.to_string()
                             );
                         }
-                        tokio::time::sleep(Duration::from_millis(10)).await;
+                        tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                     }
                 }
             }
@@ -246,6 +260,7 @@ async fn run_event_loop(
             },
             _ = stop.wait_for(|stop| *stop) => break,
         };
+
         let Ok((socket, remote)) = socket.into_socket() else {
             connections.fetch_sub(1, Ordering::Relaxed);
             continue;
@@ -257,16 +272,18 @@ async fn run_event_loop(
             connections.fetch_sub(1, Ordering::Relaxed);
         });
     }
+
     // Close sockets that are still queued. The loop below must not wait for them.
     accepted_sockets.close();
     while accepted_sockets.try_recv().is_ok() {
         connections.fetch_sub(1, Ordering::Relaxed);
     }
     tracker.stop();
+
     let start = tokio::time::Instant::now();
     let has_time = || {
         start.elapsed() < DRAIN_TIMEOUT
-            || start.elapsed() < TRANSFER_DRAIN_TIMEOUT && tracker.has_transfer_within(DRAIN_TIMEOUT)
+            || (start.elapsed() < TRANSFER_DRAIN_TIMEOUT && tracker.has_transfer_within(DRAIN_TIMEOUT))
     };
     while connections.load(Ordering::Relaxed) > 0 && has_time() {
         tokio::time::sleep(Duration::from_millis(5)).await;
@@ -286,11 +303,13 @@ async fn serve_connection(
         () = handle.close_requested() => return,
     };
     let Some((mut socket, certificate)) = opened else { return };
+
     let mut buffered = BytesMut::new();
     let protocol = tokio::select! {
         protocol = tokio::time::timeout(limits.protocol_timeout, detect_protocol(&mut socket, &mut buffered)) => protocol,
         () = handle.close_requested() => return,
     };
+
     let is_encrypted = matches!(socket, Socket::Tls(_));
     let http2 = service.http2.filter(|_| is_encrypted || !service.http2_requires_tls);
     let client = Client {
@@ -303,7 +322,9 @@ async fn serve_connection(
         user: Arc::default(),
     };
     handle.set_client(&client);
+
     match (protocol, http2) {
+        // A dismissed client only moves to another server if its attempt to reconnect fails.
         (Ok(Protocol::Http2), Some(_)) if handle.dismissals().take(remote) => {}
         (Ok(Protocol::Http2), Some(handler)) => {
             let mut connection =
@@ -330,11 +351,13 @@ enum Protocol {
 async fn detect_protocol(socket: &mut Socket, buffered: &mut BytesMut) -> Protocol {
     const PREFIX_BYTES: usize = 3;
     const METHODS: [&[u8]; 9] = [b"GET", b"HEA", b"POS", b"PUT", b"DEL", b"OPT", b"PAT", b"CON", b"TRA"];
-    while buffered.len() < PREFIX_BYTES || buffered.len() < PREFACE.len() && PREFACE.starts_with(buffered) {
+
+    while buffered.len() < PREFIX_BYTES || (buffered.len() < PREFACE.len() && PREFACE.starts_with(buffered)) {
         if !matches!(socket.read_buf(buffered).await, Ok(1..)) {
             return Protocol::Unknown;
         }
     }
+
     match &buffered[..PREFIX_BYTES] {
         prefix if PREFACE.starts_with(prefix) => Protocol::Http2,
         prefix if METHODS.contains(&prefix) => Protocol::Http1,

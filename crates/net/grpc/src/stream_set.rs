@@ -95,6 +95,7 @@ impl<T> StreamSet<T> {
                 return false;
             }
         }
+
         for at in self.taken.drain(..) {
             let Slot { future, waker } = &mut self.slots[at];
             // A slot may have been woken twice, or its future may have been removed.
