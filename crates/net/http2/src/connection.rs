@@ -102,7 +102,7 @@ pub struct Connection {
     head_decoder: HeadDecoder,
     streams: StreamMap<Stream>,
     /// Highest stream id used by the client.
-    last: StreamId,
+    last_stream: StreamId,
     /// An incomplete header block.
     block: Option<OpenBlock>,
     output: Output,
@@ -111,6 +111,7 @@ pub struct Connection {
     /// Initial send window of new streams, from the client's SETTINGS.
     send_window_initial: i64,
     receive_window: i64,
+    /// Received bytes that have not been returned to the connection's window yet.
     released: u32,
     budget: Budget,
     /// Streams that wait for the connection's window or for space in the output buffer.
@@ -160,7 +161,7 @@ impl Connection {
         Connection {
             head_decoder: HeadDecoder::new(limits.header_list_bytes),
             streams: StreamMap::default(),
-            last: 0,
+            last_stream: 0,
             block: None,
             output,
             output_max: OUTPUT_MAX,
@@ -187,7 +188,7 @@ impl Connection {
 
     /// Queues a ping.
     pub fn ping(&mut self) {
-        self.put_ping(0, &[0; 8]);
+        self.put_ping(0, &[0; frame::PING_LEN]);
     }
 
     /// Queues the acknowledgement of an [`Event::BandwidthPing`].
@@ -197,7 +198,7 @@ impl Connection {
 
     fn put_ping(&mut self, flags: u8, payload: &[u8]) {
         self.output.put(|out| {
-            frame::put_head(out, 8, frame::PING, flags, 0);
+            frame::put_head(out, frame::PING_LEN, frame::PING, flags, 0);
             out.put_slice(payload);
         });
     }
@@ -230,7 +231,8 @@ impl Connection {
     /// Begins a new interval of the limit on rapid resets. Only requests that start and are canceled in the same
     /// interval count, so that a client may give up any number of requests that it has waited for.
     pub fn begin_interval(&mut self) {
-        (self.canceled, self.last_before_interval) = (0, self.last);
+        self.canceled = 0;
+        self.last_before_interval = self.last_stream;
     }
 
     /// Tells the client to begin no more requests, but accepts those that are on their way (RFC 9113, 6.8). The connection
@@ -245,7 +247,7 @@ impl Connection {
     /// Shuts down gracefully: open requests are still processed, new ones are rejected.
     pub fn shut_down(&mut self) {
         if self.goaway_last_stream.is_none() {
-            let last = self.last;
+            let last = self.last_stream;
             self.goaway_last_stream = Some(last);
             self.output.put(|out| frame::put_goaway(out, last, Reason::NoError, b""));
         }
@@ -265,7 +267,7 @@ impl Connection {
     pub fn end(&mut self, reason: Reason, text: &[u8]) {
         if !self.has_ended {
             self.has_ended = true;
-            let last = self.goaway_last_stream.unwrap_or(self.last);
+            let last = self.goaway_last_stream.unwrap_or(self.last_stream);
             self.output.put(|out| frame::put_goaway(out, last, reason, text));
         }
     }
@@ -273,7 +275,7 @@ impl Connection {
     /// Returns whether the socket can be closed after the remaining output is sent.
     pub fn is_finished(&self) -> bool {
         self.has_ended
-            || self.goaway_last_stream.is_some() && self.streams.values().all(|stream| stream.local_closed)
+            || (self.goaway_last_stream.is_some() && self.streams.values().all(|stream| stream.local_closed))
     }
 
     /// Returns the number of open streams.
@@ -314,16 +316,18 @@ impl Connection {
 fn put_settings(out: &mut BytesMut, limits: &Limits) {
     const MAX_CONCURRENT_STREAMS: u16 = 3;
     const MAX_HEADER_LIST_SIZE: u16 = 6;
+
     let mut settings = vec![
         (INITIAL_WINDOW_SIZE, limits.stream_window_bytes),
         (MAX_HEADER_LIST_SIZE, u32::try_from(limits.header_list_bytes).unwrap_or(u32::MAX)),
     ];
     settings.extend(limits.streams_max.map(|max| (MAX_CONCURRENT_STREAMS, max)));
-    frame::put_head(out, settings.len() * 6, frame::SETTINGS, 0, 0);
+    frame::put_head(out, settings.len() * frame::SETTING_LEN, frame::SETTINGS, 0, 0);
     for (name, value) in settings {
         out.put_u16(name);
         out.put_u32(value);
     }
+
     let more = i64::from(limits.connection_window_bytes) - WINDOW_DEFAULT;
     if let Ok(more @ 1..) = u32::try_from(more) {
         frame::put_window_update(out, 0, more);

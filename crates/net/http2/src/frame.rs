@@ -12,6 +12,15 @@ pub(crate) const HEAD_LEN: usize = 9;
 pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// Default maximum length of a payload. This side never sends longer ones.
 pub const PAYLOAD_MAX: usize = 16_384;
+/// Length of a stream dependency with its weight.
+pub(crate) const PRIORITY_LEN: usize = 5;
+/// Length of one setting: its identifier and its value.
+pub(crate) const SETTING_LEN: usize = 6;
+pub(crate) const PING_LEN: usize = 8;
+/// Length of the payload of GOAWAY without debug data.
+pub(crate) const GOAWAY_LEN_MIN: usize = 8;
+/// Stream ids and window increments have 31 bits. The highest bit is reserved, or has another meaning.
+pub(crate) const U31_MASK: u32 = 0x7fff_ffff;
 
 pub(crate) const DATA: u8 = 0;
 pub(crate) const HEADERS: u8 = 1;
@@ -59,9 +68,9 @@ pub(crate) struct Head {
 impl Head {
     /// Returns `None` if the header is incomplete.
     pub fn parse(bytes: &[u8]) -> Option<Head> {
-        let [a, b, c, kind, flags, s @ ..] = bytes.first_chunk::<HEAD_LEN>()?;
+        let [a, b, c, kind, flags, stream @ ..] = bytes.first_chunk::<HEAD_LEN>()?;
         let len = u32::from_be_bytes([0, *a, *b, *c]) as usize;
-        Some(Head { len, kind: *kind, flags: *flags, stream: u32::from_be_bytes(*s) & 0x7fff_ffff })
+        Some(Head { len, kind: *kind, flags: *flags, stream: u32::from_be_bytes(*stream) & U31_MASK })
     }
 
     pub fn has(&self, flag: u8) -> bool {
@@ -89,7 +98,7 @@ pub(crate) fn put_reset(out: &mut impl BufMut, stream: u32, reason: Reason) {
 }
 
 pub(crate) fn put_goaway(out: &mut impl BufMut, last_stream: u32, reason: Reason, text: &[u8]) {
-    put_head(out, 8 + text.len(), GOAWAY, 0, 0);
+    put_head(out, GOAWAY_LEN_MIN + text.len(), GOAWAY, 0, 0);
     out.put_u32(last_stream);
     out.put_u32(reason as u32);
     out.put_slice(text);
@@ -97,18 +106,20 @@ pub(crate) fn put_goaway(out: &mut impl BufMut, last_stream: u32, reason: Reason
 
 /// Returns the range of a payload without padding and priority.
 pub(crate) fn content_range(head: Head, payload: &[u8]) -> Result<Range<usize>, Error> {
-    let (mut start, mut padding) = (0, 0);
+    let mut start = 0;
+    let mut padding = 0;
     if head.has(PADDED) {
         padding =
             usize::from(*payload.first().ok_or(Error::protocol("frame too short for its padding length"))?);
         start = 1;
     }
     if head.kind == HEADERS && head.has(PRIORITIZED) {
-        start += 5;
+        start += PRIORITY_LEN;
         if payload.len() < start {
             return Err(Error::protocol("HEADERS frame too short for its priority"));
         }
     }
+
     let end = payload.len().checked_sub(padding).filter(|end| *end >= start);
     Ok(start..end.ok_or(Error::protocol("padding longer than the payload"))?)
 }
@@ -120,7 +131,7 @@ pub(crate) fn dependency(head: Head, payload: &[u8]) -> Option<u32> {
         HEADERS => usize::from(head.has(PADDED)),
         _ => 0,
     };
-    payload.get(start..)?.first_chunk().map(|bytes| u32::from_be_bytes(*bytes) & 0x7fff_ffff)
+    payload.get(start..)?.first_chunk().map(|bytes| u32::from_be_bytes(*bytes) & U31_MASK)
 }
 
 /// Decodes a payload of exactly four bytes.

@@ -44,11 +44,10 @@ pub struct Head {
 impl Head {
     /// Returns the head of a POST request that was not received over HTTP/2.
     pub fn post(path: &'static str, fields: HeaderMap) -> Head {
-        let (path, authority) = (Bytes::from_static(path.as_bytes()), Bytes::new());
         Head {
             method: Method::POST,
-            path,
-            authority,
+            path: Bytes::from_static(path.as_bytes()),
+            authority: Bytes::new(),
             fields,
             content_length: None,
             extension: OnceLock::new(),
@@ -75,6 +74,7 @@ pub(crate) struct HeadDecoder {
     list_max_bytes: usize,
     /// Cached blocks with their heads, and the generation of the dynamic table for which they are valid.
     cache: Vec<(u64, Bytes, Arc<Head>)>,
+    /// The entry of the full cache that is replaced next.
     next: usize,
 }
 
@@ -93,11 +93,13 @@ impl HeadDecoder {
                 return Ok(Decoded::Head(head.clone(), 0));
             }
         }
+
         let mut builder = HeadBuilder::new(self.list_max_bytes.min(EXPANDED_MAX_BYTES + 2 * block.len()));
         self.decoder
             .decode(block, |name, value| builder.field(name, value))
             .map_err(|_| Error::new(Reason::Compression, "invalid header compression"))?;
         let decoded = builder.finish();
+
         if let Decoded::Head(head, _) = &decoded
             && self.decoder.generation() == generation
             && block.len() <= CACHED_BLOCK_BYTES_MAX
@@ -154,6 +156,7 @@ impl HeadBuilder {
             return;
         };
         self.left_bytes = left;
+
         let added = match name.strip_prefix(b":") {
             Some(pseudo) => self.add_pseudo_field(pseudo, value),
             None => self.add_regular_field(name, value),
@@ -190,19 +193,22 @@ impl HeadBuilder {
     }
 
     fn add_regular_field(&mut self, name: &[u8], value: &[u8]) -> Option<()> {
-        if matches!(
+        let is_connection_specific = matches!(
             name,
             b"connection" | b"keep-alive" | b"proxy-connection" | b"transfer-encoding" | b"upgrade"
-        ) || name == b"te" && value != b"trailers"
-        {
+        );
+        if is_connection_specific || (name == b"te" && value != b"trailers") {
             return None;
         }
+
         if name == b"content-length" {
             let length = std::str::from_utf8(value).ok()?.parse().ok()?;
-            if self.head.content_length.replace(length).is_some_and(|other| other != length) {
+            let earlier = self.head.content_length.replace(length);
+            if earlier.is_some_and(|earlier| earlier != length) {
                 return None;
             }
         }
+
         let name = HeaderName::from_lowercase(name).ok()?;
         let value = HeaderValue::from_bytes(value).ok()?;
         self.head.fields.try_append(name, value).ok().map(|_| ())

@@ -51,6 +51,7 @@ impl Decoder {
     /// total size.
     pub fn decode(&mut self, block: &[u8], mut each: impl FnMut(&[u8], &[u8])) -> Result<(), Error> {
         let mut rest = block;
+        // Size updates of the dynamic table precede the fields (RFC 7541, 6.3).
         while let Some(0x20..0x40) = rest.first() {
             let size = integer(&mut rest, 0x1f)?;
             if size > self.table_max_bytes {
@@ -58,12 +59,15 @@ impl Decoder {
             }
             self.table.resize(size);
         }
+
         while let Some(first) = rest.first() {
             match first {
+                // An indexed field (RFC 7541, 6.1).
                 0x80.. => {
                     let (name, value) = self.table.get(integer(&mut rest, 0x7f)?)?;
                     each(name, value);
                 }
+                // A literal that is added to the dynamic table (RFC 7541, 6.2.1).
                 0x40.. => {
                     let (name, value) = literal(&mut rest, 0x3f, &self.table, &mut self.scratch)?;
                     each(name, value);
@@ -78,6 +82,7 @@ impl Decoder {
                 }
             }
         }
+
         for scratch in &mut self.scratch {
             if scratch.capacity() > SCRATCH_KEPT_BYTES {
                 *scratch = Vec::new();

@@ -35,8 +35,8 @@ impl Output {
         self.len += self.open.len() - before;
     }
 
-    /// Like [`Output::put`], for about `bytes`. Many get a buffer that is freed once it is sent, so that the next connection
-    /// finds that memory in the processor's cache.
+    /// Like [`Output::put`], for about `bytes` bytes. A long write gets a buffer of its own that is freed once it is
+    /// sent, so that the next connection finds that memory in the processor's cache.
     pub fn put_sized(&mut self, bytes: usize, write: impl FnOnce(&mut BytesMut)) {
         if bytes < SPLICE_BYTES {
             return self.put(write);
@@ -80,6 +80,7 @@ impl Output {
                 self.pieces.pop_front();
             }
         }
+
         if self.len > 0 {
             return;
         }

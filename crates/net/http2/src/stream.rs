@@ -15,7 +15,7 @@ pub(crate) enum Part {
     Data {
         head: Bytes,
         bytes: Bytes,
-        /// Whether an end that fills no frame waits for the next part.
+        /// Whether a remainder that does not fill a frame waits for the next part.
         has_more: bool,
     },
     /// A header block that ends the stream.

@@ -21,7 +21,7 @@ const LONG_BODY_BYTES: u32 = 8 * 1024;
 const GRANT_BYTES: u32 = 1 << 20;
 /// Initial window of a stream while incomplete bodies take more than twice [`Limits::body_windows_bytes`].
 const NARROW_WINDOW_BYTES: u32 = 1024;
-/// Takes the place of that limit while all connections together hold too much.
+/// Replaces [`Limits::body_windows_bytes`] in that rule while all connections together hold too much memory.
 const SHORTAGE_BODIES_BYTES: usize = 128 << 10;
 
 #[derive(Debug, Default)]
@@ -68,6 +68,7 @@ impl Budget {
         stream.needs_data = false;
         stream.waits_for_grant = false;
         self.held -= std::mem::take(&mut stream.unreleased) as usize;
+
         let granted = std::mem::take(&mut stream.granted);
         if granted == 0 {
             return false;
@@ -111,6 +112,7 @@ impl Connection {
         stream.unreleased -= len;
         stream.has_released = true;
         self.budget.held -= len as usize;
+
         let withheld = stream.surplus.min(len);
         stream.surplus -= withheld;
         if stream.unreleased == 0 {
@@ -127,6 +129,7 @@ impl Connection {
             stream.is_widened = true;
             stream.released += self.limits.stream_window_bytes - NARROW_WINDOW_BYTES;
         }
+
         let released_min = if self.budget.is_narrow { 1 } else { self.limits.stream_window_bytes / 2 };
         if stream.released >= released_min {
             let released = std::mem::take(&mut stream.released);
@@ -169,7 +172,8 @@ impl Connection {
             granted_max.max(SHORTAGE_BODIES_BYTES)
         };
         let bodies_max = if is_narrow { usual_max } else { 2 * usual_max };
-        if (held - heads > bodies_max) != is_narrow && self.limits.stream_window_bytes > NARROW_WINDOW_BYTES {
+        let should_be_narrow = held - heads > bodies_max;
+        if should_be_narrow != is_narrow && self.limits.stream_window_bytes > NARROW_WINDOW_BYTES {
             self.set_narrow(!is_narrow);
         }
     }
@@ -179,7 +183,7 @@ impl Connection {
         self.budget.is_narrow = is_narrow;
         let window = if is_narrow { NARROW_WINDOW_BYTES } else { self.limits.stream_window_bytes };
         self.output.put(|out| {
-            frame::put_head(out, 6, frame::SETTINGS, 0, 0);
+            frame::put_head(out, frame::SETTING_LEN, frame::SETTINGS, 0, 0);
             out.put_u16(INITIAL_WINDOW_SIZE);
             out.put_u32(window);
         });
@@ -196,8 +200,9 @@ impl Connection {
 
     /// Releases the body of a stream, because it is complete or no longer needed.
     pub(super) fn end_body(&mut self, id: StreamId) {
-        let stream = self.streams.get_mut(&id);
-        if stream.is_some_and(|stream| self.budget.end_body(id, stream)) {
+        let Some(stream) = self.streams.get_mut(&id) else { return };
+        let has_freed_windows = self.budget.end_body(id, stream);
+        if has_freed_windows {
             self.grant_waiting();
         }
     }
@@ -218,10 +223,13 @@ impl Connection {
         let Some(stream) = self.streams.get_mut(&id).filter(|stream| !stream.remote_closed) else { return };
         let is_short_of_window = stream.receive_window < i64::from(self.limits.stream_window_bytes);
         stream.needs_data = true;
-        let is_long = stream.unreleased >= if self.budget.is_narrow { 1 } else { LONG_BODY_BYTES };
+        let long_bytes = if self.budget.is_narrow { 1 } else { LONG_BODY_BYTES };
+        let is_long = stream.unreleased >= long_bytes;
+
         if !is_long || !is_short_of_window || stream.waits_for_grant {
             return;
         }
+
         if stream.unreleased < LONG_BODY_BYTES && stream.surplus == 0 {
             // Only the narrow window holds this body up. It must not wait for one of the few large windows.
             stream.surplus = LONG_BODY_BYTES;

@@ -2,7 +2,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use super::{Connection, Event, OpenBlock, TableSize, WINDOW_MAX};
+use super::{Connection, Event, INITIAL_WINDOW_SIZE, OpenBlock, TableSize, WINDOW_MAX};
 use crate::Error;
 use crate::frame::{self, PAYLOAD_MAX, PREFACE, Reason};
 use crate::head::Decoded;
@@ -41,6 +41,7 @@ impl Connection {
             input.advance(len);
             self.preface_received = true;
         }
+
         while let Some(head) = frame::Head::parse(input).filter(|_| !self.has_ended) {
             if head.len > PAYLOAD_MAX {
                 return Err(Error::new(Reason::FrameSize, "frame exceeds the maximum size"));
@@ -48,6 +49,7 @@ impl Connection {
             if input.len() < frame::HEAD_LEN + head.len {
                 break;
             }
+
             if head.kind == frame::DATA && self.block.is_none() {
                 input.advance(frame::HEAD_LEN);
                 self.data_frame(head, input.split_to(head.len).freeze(), events)?;
@@ -74,14 +76,14 @@ impl Connection {
             frame::PUSH_PROMISE => Err(Error::protocol("PUSH_PROMISE frame from a client")),
             frame::PING => self.ping_frame(head, payload, events),
             frame::WINDOW_UPDATE => self.window_update(head, payload, events),
-            frame::PRIORITY if payload.len() != 5 => {
+            frame::PRIORITY if payload.len() != frame::PRIORITY_LEN => {
                 Err(Error::new(Reason::FrameSize, "invalid length of PRIORITY frame"))
             }
             frame::PRIORITY if head.stream == 0 || frame::dependency(head, payload) == Some(head.stream) => {
                 Err(Error::protocol("PRIORITY frame with an invalid stream id"))
             }
             frame::GOAWAY if head.stream != 0 => Err(Error::protocol("GOAWAY frame with a stream id")),
-            frame::GOAWAY if payload.len() < 8 => {
+            frame::GOAWAY if payload.len() < frame::GOAWAY_LEN_MIN => {
                 Err(Error::new(Reason::FrameSize, "GOAWAY frame too short"))
             }
             // A client that sends GOAWAY closes the connection itself. Unknown frame types are ignored.
@@ -102,18 +104,21 @@ impl Connection {
             return Err(Error::new(Reason::FlowControl, "connection window exceeded"));
         }
         self.return_connection_window(padded_len);
+
         let unpadded = frame::content_range(head, &payload)?;
         payload.truncate(unpadded.end);
         payload.advance(unpadded.start);
         let bytes = payload;
         let end = head.has(frame::END_STREAM);
+
         let Some(stream) = self.streams.get_mut(&id) else {
-            if id == 0 || id > self.last {
+            if id == 0 || id > self.last_stream {
                 return Err(Error::protocol("DATA frame on an idle stream"));
             }
             self.reset_closed(id);
             return Ok(());
         };
+
         stream.receive_window -= padded_len as i64;
         if stream.receive_window < 0 {
             return Err(Error::new(Reason::FlowControl, "stream window exceeded"));
@@ -124,6 +129,7 @@ impl Connection {
         if !stream.count_body(bytes.len(), end) {
             return self.reset_invalid(id, Reason::Protocol, events);
         }
+
         stream.remote_closed = end;
         if stream.local_closed {
             // The data is no longer needed, but the client may only read the response after it has sent the whole
@@ -135,6 +141,7 @@ impl Connection {
             }
             return Ok(());
         }
+
         if end {
             if stream.unreleased > 0 {
                 self.end_body(id);
@@ -146,6 +153,7 @@ impl Connection {
                 return self.reset_invalid(id, Reason::EnhanceYourCalm, events);
             }
         }
+
         if end || !bytes.is_empty() {
             // Copy incomplete parts of a body. They may be kept until the rest arrives, and a slice would keep the
             // whole input buffer in memory.
@@ -164,12 +172,14 @@ impl Connection {
         if head.stream.is_multiple_of(2) {
             return Err(Error::protocol("HEADERS frame with an even stream id"));
         }
-        let (end, stream) = (head.has(frame::END_STREAM), head.stream);
+        let end = head.has(frame::END_STREAM);
+        let stream = head.stream;
         if let Some(dependency) = frame::dependency(head, payload)
             && dependency == stream
         {
             return Err(Error::protocol("stream depends on itself"));
         }
+
         let fragment = &payload[frame::content_range(head, payload)?];
         if head.has(frame::END_HEADERS) {
             return self.header_block(stream, end, fragment, events);
@@ -189,12 +199,14 @@ impl Connection {
         };
         block.frames += 1;
         block.bytes.put_slice(payload);
+
         // A compressed block is hardly longer than the list it encodes. Limit the number of frames too, because they
         // may be empty.
         let list_max = self.limits.header_list_bytes;
         if block.bytes.len() > list_max || block.frames > 16 + list_max / 1024 {
             return Err(Error::new(Reason::EnhanceYourCalm, "header block too long"));
         }
+
         if !head.has(frame::END_HEADERS) {
             self.block = Some(block);
             return Ok(());
@@ -226,18 +238,20 @@ impl Connection {
             }
             return Ok(());
         }
-        if id <= self.last {
+
+        if id <= self.last_stream {
             if self.recent_resets.contains(&id) {
                 return Ok(());
             }
             return Err(Error::new(Reason::StreamClosed, "HEADERS frame on a closed stream"));
         }
-        self.last = id;
-        let full = self.streams.len() >= self.limits.streams_max.unwrap_or(STREAMS_MAX) as usize;
+
+        self.last_stream = id;
+        let is_full = self.streams.len() >= self.limits.streams_max.unwrap_or(STREAMS_MAX) as usize;
         let reason = match decoded {
-            _ if self.goaway_last_stream.is_some() || full => Reason::RefusedStream,
+            _ if self.goaway_last_stream.is_some() || is_full => Reason::RefusedStream,
             Decoded::TooLong => Reason::FrameSize,
-            Decoded::Head(head, _) if !head.is_request() || end && head.content_length.unwrap_or(0) > 0 => {
+            Decoded::Head(head, _) if !head.is_request() || (end && head.content_length.unwrap_or(0) > 0) => {
                 Reason::Protocol
             }
             Decoded::Head(_, bytes) if !self.budget.has_space(bytes) => Reason::EnhanceYourCalm,
@@ -252,7 +266,11 @@ impl Connection {
             }
             Decoded::Malformed => Reason::Protocol,
         };
-        self.refused += u32::from(reason != Reason::Protocol && self.goaway_last_stream.is_none());
+
+        let has_reached_limit = reason != Reason::Protocol && self.goaway_last_stream.is_none();
+        if has_reached_limit {
+            self.refused += 1;
+        }
         self.put_reset(id, reason);
         Ok(())
     }
@@ -264,7 +282,7 @@ impl Connection {
         events: &mut Vec<Event>,
     ) -> Result<(), Error> {
         frame::parse_u32(payload)?;
-        if head.stream == 0 || head.stream > self.last {
+        if head.stream == 0 || head.stream > self.last_stream {
             return Err(Error::protocol("RST_STREAM frame on an idle stream"));
         }
         if let Some(stream) = self.remove(head.stream)
@@ -285,7 +303,9 @@ impl Connection {
     }
 
     fn count_canceled(&mut self, id: StreamId, stream: &Stream) {
-        self.canceled += u32::from(!stream.headers_sent && id > self.last_before_interval);
+        if !stream.headers_sent && id > self.last_before_interval {
+            self.canceled += 1;
+        }
     }
 
     /// Returns whether the client has canceled too many requests in this interval. Nothing should be read until the
@@ -297,20 +317,22 @@ impl Connection {
     fn settings(&mut self, head: frame::Head, payload: &[u8]) -> Result<(), Error> {
         const HEADER_TABLE_SIZE: u16 = 1;
         const ENABLE_PUSH: u16 = 2;
-        const INITIAL_WINDOW_SIZE: u16 = 4;
         const MAX_FRAME_SIZE: u16 = 5;
         const FRAME_SIZES: std::ops::Range<i64> = PAYLOAD_MAX as i64..1 << 24;
+
         if head.stream != 0 {
             return Err(Error::protocol("SETTINGS frame with a stream id"));
         }
-        if head.has(frame::ACK) && !payload.is_empty() || !payload.len().is_multiple_of(6) {
+        let is_ack_with_payload = head.has(frame::ACK) && !payload.is_empty();
+        if is_ack_with_payload || !payload.len().is_multiple_of(frame::SETTING_LEN) {
             return Err(Error::new(Reason::FrameSize, "invalid length of SETTINGS frame"));
         }
         if head.has(frame::ACK) {
             return Ok(());
         }
+
         let mut window = self.send_window_initial;
-        for setting in payload.as_chunks::<6>().0 {
+        for setting in payload.as_chunks::<{ frame::SETTING_LEN }>().0 {
             let mut setting = &setting[..];
             match (setting.get_u16(), i64::from(setting.get_u32())) {
                 (HEADER_TABLE_SIZE, size) if size < TABLE_DEFAULT_BYTES as i64 => {
@@ -329,6 +351,7 @@ impl Connection {
                 _ => {}
             }
         }
+
         // Streams store their windows relative to the initial window, so this frame takes constant time. A stream whose
         // window becomes too large is detected at its next WINDOW_UPDATE.
         self.send_window_initial = window;
@@ -346,9 +369,10 @@ impl Connection {
         if head.stream != 0 {
             return Err(Error::protocol("PING frame with a stream id"));
         }
-        if payload.len() != 8 {
+        if payload.len() != frame::PING_LEN {
             return Err(Error::new(Reason::FrameSize, "invalid length of PING frame"));
         }
+
         if head.has(frame::ACK) {
             self.pongs += 1;
             if payload == super::SHUTDOWN_PING {
@@ -371,7 +395,7 @@ impl Connection {
         payload: &[u8],
         events: &mut Vec<Event>,
     ) -> Result<(), Error> {
-        let increment = i64::from(frame::parse_u32(payload)? & 0x7fff_ffff);
+        let increment = i64::from(frame::parse_u32(payload)? & frame::U31_MASK);
         let id = head.stream;
         if id == 0 {
             self.send_window += increment;
@@ -384,22 +408,27 @@ impl Connection {
             self.resume_sending();
             return Ok(());
         }
+
         let Some(stream) = self.streams.get_mut(&id) else {
-            return if id > self.last {
+            return if id > self.last_stream {
                 Err(Error::protocol("WINDOW_UPDATE frame on an idle stream"))
             } else {
                 Ok(())
             };
         };
+
         if std::mem::take(&mut stream.is_blocked) {
             self.blocked.remove(&(stream.send_credit, id));
         }
         stream.send_credit += increment;
         if increment == 0 {
             return self.reset_invalid(id, Reason::Protocol, events);
-        } else if self.send_window_initial + stream.send_credit > WINDOW_MAX {
+        }
+        if self.send_window_initial + stream.send_credit > WINDOW_MAX {
             return self.reset_invalid(id, Reason::FlowControl, events);
-        } else if !stream.waiting.is_empty() {
+        }
+
+        if !stream.waiting.is_empty() {
             self.flush_waiting(id);
         }
         Ok(())

@@ -28,12 +28,10 @@ impl Connection {
         let Some(stream) = self.streams.get_mut(&id).filter(|stream| !stream.local_closed) else { return };
         let len = bytes.len();
         let window = (self.send_window_initial + stream.send_credit).min(self.send_window);
+
         // Fast path for short data.
-        if stream.is_flushed()
-            && (1..=PAYLOAD_MAX).contains(&len)
-            && len as i64 <= window
-            && self.output.len() < self.output_max
-        {
+        let fits_into_frame = (1..=PAYLOAD_MAX).contains(&len) && len as i64 <= window;
+        if stream.is_flushed() && fits_into_frame && self.output.len() < self.output_max {
             stream.send_credit -= len as i64;
             self.send_window -= len as i64;
             put_data(&mut self.output, id, &[], bytes);
@@ -42,8 +40,9 @@ impl Connection {
         }
     }
 
-    /// Like [`Connection::send_data`] for data that the caller continues at once. An end that fills no frame waits for that.
-    /// As a frame of its own it would divide the window for good if the client refills that after each frame.
+    /// Like [`Connection::send_data`] for data that the caller continues at once. A remainder that does not fill a frame
+    /// waits for the next data. As a frame of its own, it would fragment the window permanently if the client refills the
+    /// window after each frame.
     pub fn send_part(&mut self, id: StreamId, bytes: Bytes) {
         self.enqueue(id, Part::Data { head: Bytes::new(), bytes, has_more: true });
     }
@@ -108,6 +107,7 @@ impl Connection {
     fn enqueue(&mut self, id: StreamId, mut part: Part) {
         let Some(stream) = self.streams.get_mut(&id).filter(|stream| !stream.local_closed) else { return };
         let was_drained = stream.waiting.is_empty();
+
         let tail = std::mem::take(&mut stream.tail);
         match &mut part {
             _ if tail.is_empty() => {}
@@ -117,6 +117,7 @@ impl Connection {
                 stream.waiting.push_back(Part::Data { head: Bytes::new(), bytes, has_more: false });
             }
         }
+
         stream.waiting.push_back(part);
         if was_drained {
             self.flush(id);
@@ -155,16 +156,20 @@ impl Connection {
                         stream.waiting.pop_front();
                         continue;
                     }
+
                     if window <= 0 || self.output.len() >= self.output_max {
                         if own_window <= 0 {
-                            if !std::mem::replace(&mut stream.is_blocked, true) {
+                            if !stream.is_blocked {
+                                stream.is_blocked = true;
                                 self.blocked.insert((stream.send_credit, id));
                             }
-                        } else if !std::mem::replace(&mut stream.is_queued, true) {
+                        } else if !stream.is_queued {
+                            stream.is_queued = true;
                             self.enqueue_stream(id);
                         }
                         return;
                     }
+
                     let len = left.min(PAYLOAD_MAX).min(usize::try_from(window).unwrap_or(0));
                     stream.send_credit -= len as i64;
                     self.send_window -= len as i64;
@@ -194,6 +199,7 @@ impl Connection {
             self.end_body(id);
             self.return_stream_window(id, unread);
         }
+
         if !headers_sent {
             self.canceled = self.canceled.saturating_sub(1);
         }
@@ -301,12 +307,13 @@ fn put_data(output: &mut Output, id: StreamId, head: &[u8], bytes: Bytes) {
 fn put_block(out: &mut BytesMut, id: StreamId, block: &[u8], end: bool) {
     let mut parts = block.chunks(PAYLOAD_MAX).peekable();
     let first = parts.next().unwrap_or_default();
-    let last = |is_last: bool| if is_last { frame::END_HEADERS } else { 0 };
-    let end = if end { frame::END_STREAM } else { 0 };
-    frame::put_head(out, first.len(), frame::HEADERS, end | last(parts.peek().is_none()), id);
+    let end_headers = |is_last: bool| if is_last { frame::END_HEADERS } else { 0 };
+    let end_stream = if end { frame::END_STREAM } else { 0 };
+    frame::put_head(out, first.len(), frame::HEADERS, end_stream | end_headers(parts.peek().is_none()), id);
     out.put_slice(first);
+
     while let Some(part) = parts.next() {
-        frame::put_head(out, part.len(), frame::CONTINUATION, last(parts.peek().is_none()), id);
+        frame::put_head(out, part.len(), frame::CONTINUATION, end_headers(parts.peek().is_none()), id);
         out.put_slice(part);
     }
 }

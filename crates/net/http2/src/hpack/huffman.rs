@@ -100,9 +100,11 @@ const fn build_short_codes() -> [(u8, u8); 256] {
 pub fn decode(coded: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     // The shortest code has 5 bits.
     out.reserve(coded.len() * 8 / 5);
+
     let mut rest = coded;
     // The next `bit_count` input bits, from the top, followed by ones.
-    let (mut bits, mut bit_count) = (u64::MAX, 0u32);
+    let mut bits = u64::MAX;
+    let mut bit_count = 0u32;
     loop {
         if bit_count < 32 {
             if let Some((four, tail)) = rest.split_first_chunk::<4>() {
@@ -118,6 +120,7 @@ pub fn decode(coded: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
                 rest = &[];
             }
         }
+
         // Decode up to four short codes before refilling.
         for _ in 0..4 {
             let (symbol, length) = SHORT_CODES[usize::from(bits.to_be_bytes()[0])];
@@ -129,6 +132,7 @@ pub fn decode(coded: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
             bits = !(!bits << length);
             bit_count -= length;
         }
+
         let (symbol, length) = match SHORT_CODES[usize::from(bits.to_be_bytes()[0])] {
             (_, 0) => long_code((bits >> 32) as u32)?,
             (symbol, length) => (u16::from(symbol), u32::from(length)),
@@ -138,12 +142,13 @@ pub fn decode(coded: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
                 continue;
             }
             // The remaining bits must be a prefix of the end-of-string code, which consists of ones.
-            let padding = bit_count < 8 && bits == u64::MAX;
-            return if padding { Ok(()) } else { Err(Error("incomplete Huffman code")) };
+            let is_padding = bit_count < 8 && bits == u64::MAX;
+            return if is_padding { Ok(()) } else { Err(Error("incomplete Huffman code")) };
         }
         if symbol == END {
             return Err(Error("end-of-string symbol in a Huffman-encoded string"));
         }
+
         out.push(symbol as u8);
         bits = !(!bits << length);
         bit_count -= length;

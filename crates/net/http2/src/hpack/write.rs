@@ -12,7 +12,9 @@ pub fn put_indexed(out: &mut impl BufMut, static_index: u8) {
 
 /// Writes a `:status` field. The status must have three digits.
 pub fn put_status(out: &mut impl BufMut, status: u16) {
+    /// The first index of `:status` in the static table.
     const NAME: u8 = 8;
+
     let digits = [status / 100, status / 10, status].map(|n| b'0' + (n % 10) as u8);
     match (1..).zip(&STATIC).find(|(_, (name, value))| *value == digits && *name == b":status") {
         Some((index, _)) => put_indexed(out, index),
