@@ -58,15 +58,22 @@ pub async fn send<B: Payload>(
 /// Idle connections, by the name of their server.
 #[derive(Debug)]
 pub struct Pool<B> {
-    idle: Mutex<Vec<(String, Instant, Connection<B>)>>,
+    idle: Mutex<Vec<IdleConnection<B>>>,
     idle_max: usize,
     idle_timeout: Duration,
-    /// Least time between two new connections.
+    /// Minimum time between two new connections.
     opening_interval: Duration,
     next_opening: Mutex<Instant>,
     /// Requests wait here, in order, for an idle connection or the next opening.
-    line: tokio::sync::Mutex<()>,
+    waiters: tokio::sync::Mutex<()>,
     freed: Notify,
+}
+
+#[derive(Debug)]
+struct IdleConnection<B> {
+    server: String,
+    since: Instant,
+    connection: Connection<B>,
 }
 
 impl<B: Payload> Pool<B> {
@@ -78,7 +85,7 @@ impl<B: Payload> Pool<B> {
             idle_timeout,
             opening_interval: Duration::ZERO,
             next_opening: Mutex::new(Instant::now()),
-            line: tokio::sync::Mutex::default(),
+            waiters: tokio::sync::Mutex::default(),
             freed: Notify::new(),
         }
     }
@@ -117,7 +124,7 @@ impl<B: Payload> Pool<B> {
     async fn wait_for_turn(&self, server: &str) -> Option<Connection<B>> {
         // Event loops share a pool, so they only depend on each other if they must wait anyway.
         let must_wait = *self.next_opening.lock() > Instant::now();
-        let _first_in_line = if must_wait { Some(self.line.lock().await) } else { None };
+        let _first_waiter = if must_wait { Some(self.waiters.lock().await) } else { None };
         loop {
             if let Some(connection) = self.take(server) {
                 return Some(connection);
@@ -141,27 +148,30 @@ impl<B: Payload> Pool<B> {
     /// Keeps a connection whose response has been read.
     pub fn keep(&self, server: &str, connection: Connection<B>) {
         let mut idle = self.idle.lock();
-        if idle.iter().filter(|(to, ..)| to == server).count() < self.idle_max {
-            idle.push((server.into(), Instant::now(), connection));
+        if idle.iter().filter(|kept| kept.server == server).count() < self.idle_max {
+            idle.push(IdleConnection { server: server.into(), since: Instant::now(), connection });
             self.freed.notify_one();
         }
     }
 
     /// Returns the number of idle connections that are still open.
     pub fn open_count(&self) -> usize {
-        self.idle.lock().iter().filter(|(.., connection)| !connection.sender.is_closed()).count()
+        self.idle.lock().iter().filter(|kept| !kept.connection.sender.is_closed()).count()
     }
 
     /// Closes the idle connections to a server.
     pub fn discard(&self, server: &str) {
-        self.idle.lock().retain(|(to, ..)| to != server);
+        self.idle.lock().retain(|kept| kept.server != server);
     }
 
     fn take(&self, server: &str) -> Option<Connection<B>> {
-        let (mut idle, now) = (self.idle.lock(), Instant::now());
-        idle.retain(|(_, since, it)| now - *since < self.idle_timeout && !it.sender.is_closed());
-        let newest = idle.iter().rposition(|(to, _, it)| to == server && it.sender.is_ready())?;
-        Some(idle.remove(newest).2)
+        let mut idle = self.idle.lock();
+        let now = Instant::now();
+        idle.retain(|kept| now - kept.since < self.idle_timeout && !kept.connection.sender.is_closed());
+
+        let newest =
+            idle.iter().rposition(|kept| kept.server == server && kept.connection.sender.is_ready())?;
+        Some(idle.remove(newest).connection)
     }
 }
 
