@@ -125,14 +125,24 @@ pub fn canonicalize<M: Name>(bytes: &[u8], invalid: InvalidUtf8) -> Result<Bytes
     canonicalize_named(&M::full_name(), bytes, invalid)
 }
 
+/// A message whose fields [`canonicalize`] is copying.
+#[derive(Clone, Copy)]
+struct OpenMessage {
+    /// Index in [`MESSAGES`].
+    message: usize,
+    /// Number of input bytes after the message.
+    bytes_after: usize,
+    /// Position of its length in the output. The outermost message has none.
+    length_at: Option<usize>,
+}
+
 fn canonicalize_named(name: &str, bytes: &[u8], invalid: InvalidUtf8) -> Result<Bytes, Malformed> {
     let root = MESSAGES.binary_search_by(|(known, _)| (*known).cmp(name)).expect("every message is listed");
     let mut out = Vec::with_capacity(bytes.len());
-    // For each enclosing message: its type, the number of input bytes after it, and the position of its length in the
-    // output.
-    let mut open = vec![(root, 0, None)];
+    let mut open = vec![OpenMessage { message: root, bytes_after: 0, length_at: None }];
     let mut rest = bytes;
-    while let Some(&(message, bytes_after, length_at)) = open.last() {
+
+    while let Some(&OpenMessage { message, bytes_after, length_at }) = open.last() {
         if rest.len() == bytes_after {
             open.pop();
             if let Some(at) = length_at {
@@ -140,12 +150,14 @@ fn canonicalize_named(name: &str, bytes: &[u8], invalid: InvalidUtf8) -> Result<
             }
             continue;
         }
+
         let mut left = &rest[..rest.len() - bytes_after];
         let start = left;
         let (number, wire) = key(&mut left, NUMBER_MAX)?;
         let fields = MESSAGES[message].1;
         let kind =
             fields.binary_search_by_key(&number, |field| u64::from(field.0)).ok().map(|at| fields[at].1);
+
         match (kind, wire) {
             (Some(Kind::Varint | Kind::Varints), VARINT)
             | (Some(Kind::Varints | Kind::Bytes), LENGTH_DELIMITED) => {
@@ -169,8 +181,13 @@ fn canonicalize_named(name: &str, bytes: &[u8], invalid: InvalidUtf8) -> Result<
                 let field_start = left;
                 let length = take_delimited(&mut left)?.len();
                 let head = field_start.len() - left.len() - length;
+
                 encode_varint(number << 3 | wire, &mut out);
-                open.push((inner, bytes_after + left.len(), Some(out.len())));
+                open.push(OpenMessage {
+                    message: inner,
+                    bytes_after: bytes_after + left.len(),
+                    length_at: Some(out.len()),
+                });
                 out.extend_from_slice(&[0; LENGTH_BYTES]);
                 rest = &rest[start.len() - field_start.len() + head..];
                 continue;
