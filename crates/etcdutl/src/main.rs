@@ -36,6 +36,7 @@ fn usage_hint(invalid: &Invalid) -> Option<&'static str> {
 fn main() {
     cli::init();
     let args: Vec<Bytes> = std::env::args_os().skip(1).map(|arg| arg.into_vec().into()).collect();
+
     let result = match cli::parse(&cmd::ROOT, &args) {
         Ok(Parsed::Run(run, flags, rest)) => run(&flags, &rest),
         Ok(Parsed::Words(list)) => {
@@ -52,6 +53,7 @@ fn main() {
             Err(Failure { hint: usage_hint(&error.invalid), ..Failure::new(code::GENERAL, error.invalid) })
         }
     };
+
     if let Err(failure) = result.and_then(|()| cli::output::check()) {
         let hint = hints::find(&failure).map(hints::line);
         hints::add(failure, hint.as_slice()).exit();

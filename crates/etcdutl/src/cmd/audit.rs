@@ -39,6 +39,7 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     if args.is_empty() {
         return Err(Failure::args("audit verify requires at least one argument"));
     }
+
     let is_json = Format::from_flags(flags)?.is_json()?;
     let anchor = match flags.text("hash") {
         "" => None,
@@ -47,6 +48,7 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
             Some(hash.ok_or_else(|| Failure::args("--hash requires 64 hexadecimal digits in lower case"))?)
         }
     };
+
     let mut files = Vec::new();
     for arg in args {
         let path = file::path(arg);
@@ -54,6 +56,7 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
         files.push((path.display().to_string(), BufReader::new(opened)));
     }
     let report = verify(files, anchor).map_err(|error| Failure::new(code::GENERAL, error))?;
+
     if is_json {
         let json = serde_json::json!({
             "lines": report.lines,
@@ -65,6 +68,7 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
         println!("{json}");
         return Ok(());
     }
+
     println!(
         "{} lines are complete and unchanged. Last line: {}, hash {}",
         report.lines, report.last.seq, report.last.hash

@@ -37,8 +37,10 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
         ([], Some(dir)) => dir.into(),
         _ => return Err(Failure::args("check requires exactly one argument")),
     };
+
     file::exists(&path)?;
     let is_json = Format::from_flags(flags)?.is_json()?;
+
     let mut report = Report::default();
     if path.is_dir() {
         report.data_dir(&path, flags)?;
@@ -46,11 +48,13 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
         report.snapshot(&path, flags)?;
         report.notes.extend(restore::better_source(&OsDisk, &path, false, 0));
     }
+
     if is_json {
         println!("{}", printable(&serde_json::to_string(&report)?));
     } else {
         report.print();
     }
+
     match report.problems.len() {
         0 => Ok(()),
         count => Err(Failure::new(code::GENERAL, format!("{count} problems found in {}", path.display()))),
@@ -113,6 +117,7 @@ impl Report {
             );
             println!("last term {last_term}");
         }
+
         self.notes.iter().for_each(|note| println!("note: {}", printable(note)));
         self.problems.iter().for_each(|problem| println!("problem: {}", printable(problem)));
         if self.problems.is_empty() {
@@ -136,6 +141,7 @@ impl Report {
         } else {
             self.notes.push("the file has no hash: restore it with --skip-hash-check".to_owned());
         }
+
         self.database(path, flags)?;
         let inspect = || {
             let backend = backend::Backend::open(Arc::new(OsDisk), path, read_only())?;
@@ -164,6 +170,7 @@ impl Report {
             }
             Err(error) => return Err(file::backend_failure(path, error)),
         };
+
         let tx = reader.read();
         // First all pages are visited, then all records.
         let _progress = file::scan("checking pages and records", 2 * tx.size_in_use());
@@ -179,12 +186,14 @@ impl Report {
             }
             return Ok(());
         }
+
         for bucket in Bucket::BY_NAME.into_iter().filter(|bucket| *bucket != Bucket::Key) {
             let checked = tx.for_each(bucket, &[], None, |key, value| describe(bucket, key, value).map(drop));
             if let Err(Problem(what)) = checked {
                 self.problem(path, format!("bucket {}: {what}", bucket.name()));
             }
         }
+
         match KvReader::open(reader) {
             Ok(kv) => {
                 self.database = Some(Database {
@@ -202,6 +211,7 @@ impl Report {
 
     fn data_dir(&mut self, data_dir: &Path, flags: &Flags) -> Result<(), Failure> {
         self.database(&file::db(data_dir)?, flags)?;
+
         let dir = match flags.text("wal-dir") {
             "" => file::wal_dir(data_dir),
             dir => dir.into(),
@@ -209,16 +219,19 @@ impl Report {
         if let Err(error) = self.log(&dir) {
             self.problem(&dir, error);
         }
+
         if let (Some(database), Some(log)) = (self.database.clone(), &self.log) {
             let received =
                 file::snap_dir(data_dir).join(wal::snap::received_db_name(Index(log.snapshot_index)));
             self.compare(&database, &received);
         }
+
         let database = replica::Database::new(Arc::new(OsDisk), file::snap_dir(data_dir), read_only());
         let findings = match self.problems.is_empty() {
             true => replica::DataDir::new(database, dir, wal::Options::default()).inspect(&Start)?,
             false => replica::Findings::stored(&database)?,
         };
+
         self.notes
             .extend(findings.calling_for(Purpose::Check, Reaction::Warn).map(|problem| problem.text.clone()));
         for problem in findings.calling_for(Purpose::Check, Reaction::Stop) {
@@ -231,13 +244,14 @@ impl Report {
 
     /// Reads all records of the log.
     fn log(&mut self, dir: &Path) -> Result<(), wal::Error> {
-        let mut problem = None;
+        let mut is_damaged = false;
         let incomplete = wal::records(&OsDisk, dir, |record| {
-            if let (None, Err(what)) = (&problem, record.content()) {
-                problem = Some(format!("damaged at offset {}: {what}", record.offset));
-                self.problem(&record.file, problem.as_deref().unwrap_or_default());
+            if !is_damaged && let Err(what) = record.content() {
+                self.problem(&record.file, format!("damaged at offset {}: {what}", record.offset));
+                is_damaged = true;
             }
         })?;
+
         if let Some(incomplete) = incomplete {
             self.notes.push(format!(
                 "{}: the last write is incomplete from offset {} on ({}). A crash leaves this, and the member removes it",
@@ -246,9 +260,10 @@ impl Report {
                 incomplete.what
             ));
         }
-        if problem.is_some() {
+        if is_damaged {
             return Ok(());
         }
+
         let replay = Wal::check(&OsDisk, dir)?;
         let snapshot_index = replay.snapshot.index;
         self.log = Some(Log {
@@ -266,6 +281,7 @@ impl Report {
         let Some(Log { snapshot_index, commit_index, last_index, .. }) = self.log else { return };
         let index = database.consistent_index;
         let db = Path::new(&database.file);
+
         if index < snapshot_index {
             if OsDisk.exists(received) {
                 self.notes.push(format!("the member replaces the database by {}", received.display()));
@@ -282,6 +298,7 @@ impl Report {
         } else if index < commit_index {
             self.notes.push(format!("{} will be applied from the log", entries(index + 1, commit_index)));
         }
+
         // The commit index in the log may be outdated, but everything in the database was committed.
         let committed = commit_index.max(index);
         if committed < last_index {

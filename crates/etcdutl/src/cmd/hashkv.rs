@@ -20,6 +20,7 @@ pub static COMMAND: Command = Command {
         file::exists(&path)?;
         let backend = file::read(&path, flags).map_err(|error| file::backend_failure(&path, error))?;
         file::mention_better_source(&path);
+
         let failed = |error: mvcc::Error| match error {
             mvcc::Error::Compacted | mvcc::Error::FutureRevision => {
                 Failure::new(code::GENERAL, format!("mvcc: {error}"))
@@ -30,6 +31,7 @@ pub static COMMAND: Command = Command {
         let progress = file::scan("reading records", 2 * backend.read().size_in_use());
         let hash = KvReader::open(backend).and_then(|kv| kv.hash_kv(flags.int("rev"))).map_err(failed)?;
         drop(progress);
+
         let json = Json {
             hash: hash.hash,
             hash_revision: hash.hash_revision,

@@ -32,16 +32,19 @@ fn run(flags: &Flags, _: &[Bytes]) -> Result<(), Failure> {
     let data_dir = Path::new(flags.text("data-dir"));
     let path = file::db(data_dir)?;
     let mut backend = file::open(&path, flags)?;
+
     let current = read_storage_version(&backend)?;
     if current == target {
         log::info(CALLER, "storage version up-to-date", &[("storage-version", current.short().into())]);
         return Ok(());
     }
+
     // A member that cannot read its log must not be prepared for another version.
     if let Err(error) = Wal::check(&OsDisk, &file::wal_dir(data_dir)) {
         log::error(CALLER, "Failed to finalize config", &[("error", error.to_string().into())]);
         return Err(Failure::new(code::GENERAL, format!("failed to read wal: {error}")));
     }
+
     match steps(current, target) {
         Ok(steps) => {
             for version in steps {
@@ -62,6 +65,7 @@ fn run(flags: &Flags, _: &[Bytes]) -> Result<(), Failure> {
             }
         }
     }
+
     backend.commit().map_err(|error| file::backend_failure(&path, error))
 }
 
@@ -69,11 +73,13 @@ fn parse(text: &str) -> Result<Version, String> {
     let [major, minor] = text.split('.').collect::<Vec<_>>()[..] else {
         return Err(format!("wrong target version format, expected \"X.Y\", got {}", golang::quote(text)));
     };
+
     let number = |text| {
         let number = golang::parse_int(text, 10)
             .map_err(|error| format!("failed to parse target version: {error}"))?;
         u32::try_from(number).map_err(|_| format!("failed to parse target version: {number} is out of range"))
     };
+
     let version = Version::new(number(major)?, number(minor)?);
     if version < Version::V3_5 {
         return Err(format!("target version \"{}\" not supported. Minimal \"3.5\"", version.short()));
@@ -107,6 +113,7 @@ fn steps(current: Version, target: Version) -> Result<Vec<Version>, String> {
         let unknown = if unknown == current { current } else { Version::new(3, Version::V3_7.minor + 1) };
         return Err(failed(format!("version \"{unknown}\" is not supported")));
     }
+
     let minors: Vec<u32> = if current < target {
         (current.minor + 1..=target.minor).collect()
     } else {

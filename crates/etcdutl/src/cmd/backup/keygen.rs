@@ -20,15 +20,19 @@ pub static COMMAND: Command = Command {
 
 fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     let [arg] = args else { return Err(Failure::args("backup keygen requires the name of a new file")) };
-    let (is_json, path) = (super::wants_json(flags)?, file::path(arg));
+    let is_json = super::wants_json(flags)?;
+    let path = file::path(arg);
+
     let (id, line) = backup::Keys::format(UnwrapErr(SysRng).random());
     create(&path, &line).map_err(|error| {
-        let (path, error) = (path.display(), golang::io_error(&error));
+        let path = path.display();
+        let error = golang::io_error(&error);
         Failure::new(
             code::GENERAL,
             format!("create {path}: {error}; name a new file in a writable directory"),
         )
     })?;
+
     match is_json {
         true => println!("{}", serde_json::json!({"key_id": format!("{id:016x}")})),
         false => {

@@ -23,6 +23,7 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     let (flags, url) = &super::locate(flags, args)?;
     let format = Format::from_flags(flags)?.require(&[Format::Simple, Format::Json, Format::Table])?;
     let spans = Backup::open(flags, url)?.usable()?.catalog.spans;
+
     let object = |span: &Span| {
         json!({
             "timeline": span.timeline,
@@ -32,6 +33,7 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
             "bases": span.base_count(),
         })
     };
+
     match format {
         Format::Json => println!("{}", Value::from_iter(spans.iter().map(object))),
         Format::Table => terminal::table::draw(&HEADINGS, &rows(&spans), &mut Stdout)?,

@@ -72,8 +72,10 @@ impl Backup {
             })?,
             path => objects::read_keys(path)?,
         };
+
         let environment = Environment::of_process(flags.is_on("cloud-metadata"));
         let remote = Remote::open(&url, environment)?;
+
         let _spinner = progress::spinner("listing");
         let catalog = Catalog::read(Archive { objects: &remote, keys: &keys }).map_err(|error| {
             match (error, url.strip_prefix("file://")) {
@@ -121,12 +123,14 @@ impl Backup {
     fn select(&self, flags: &Flags, target: Target) -> Result<&Span, Failure> {
         let timeline = flags.changed("timeline").then(|| flags.uint("timeline"));
         let span = self.catalog.select(timeline, target).map_err(|error| self.ask(error))?;
+
         let soon = chrono::Utc::now() + chrono::TimeDelta::minutes(1);
         if matches!(target, Target::TimeMs(_)) && span.last.time_ms > soon.timestamp_millis().unsigned_abs() {
             eprintln!(
                 "Warning: the backup ends in the future, so a clock is wrong; check with 'etcdutl backup log'"
             );
         }
+
         if timeline.is_none() {
             self.note_choice(span);
         }

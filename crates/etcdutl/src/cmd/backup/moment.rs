@@ -1,4 +1,4 @@
-//! Moments as people type them, and as the commands print them.
+//! Points in time as people type them, and as the commands print them.
 
 use backup::{Mark, Span, Target};
 use chrono::{DateTime, Local, Month, NaiveDateTime, SecondsFormat, TimeDelta, TimeZone, Weekday};
@@ -19,7 +19,7 @@ const ZONES: &[(&str, &str)] = &[
     ("cst", "-06:00 -05:00 +08:00"), ("pst", "-08:00 +08:00"), ("ist", "+05:30 +02:00 +01:00"),
 ];
 
-/// The flags that select a moment.
+/// The flags that select a point in time.
 pub const FLAGS: &[Flag] = &[
     flag("at-revision", Kind::Int, "0", "last revision to include (default: the latest)"),
     flag(
@@ -33,7 +33,7 @@ pub const FLAGS: &[Flag] = &[
     flag("base", Kind::Uint, "0", "number of the base to begin with, without comparing it with older ones"),
 ];
 
-/// Returns the moment that [`FLAGS`] select.
+/// Returns the point in time that [`FLAGS`] select.
 pub fn target(flags: &Flags) -> Result<Target, Failure> {
     match ["at-revision", "at-time", "at-index"].map(|name| flags.changed(name)) {
         [false, false, false] => Ok(Target::Latest),
@@ -64,13 +64,16 @@ fn parse<Zone: TimeZone>(text: &str, now: &DateTime<Zone>) -> Result<i64, &'stat
     if let Some(time_ms) = parse_unix(&text) {
         return Ok(time_ms);
     }
+
     let age = text.trim_end_matches("ago").trim_start_matches("now").trim_start_matches('-').trim();
-    if let Some(age) =
-        humantime::parse_duration(if text == "now" { "0s" } else { age }).ok().filter(|_| age != "0")
+    let duration = humantime::parse_duration(if text == "now" { "0s" } else { age });
+    if let Ok(duration) = duration
+        && age != "0"
     {
-        let age = TimeDelta::from_std(age).map_err(|_| EXAMPLES)?;
+        let age = TimeDelta::from_std(duration).map_err(|_| EXAMPLES)?;
         return Ok(now.timestamp_millis().saturating_sub(age.num_milliseconds()));
     }
+
     let text = reorder_date(&text)?.unwrap_or(text);
     let today = now.date_naive();
     let yesterday = today.pred_opt().ok_or(EXAMPLES)?;
@@ -84,6 +87,7 @@ fn parse<Zone: TimeZone>(text: &str, now: &DateTime<Zone>) -> Result<i64, &'stat
     if text.find('-') != Some(4) {
         return Err(EXAMPLES);
     }
+
     for format in ["%Y-%m-%d %H:%M:%S%.f", "%Y-%m-%d %H:%M"] {
         if let Ok(time) = DateTime::parse_from_str(&text, &format!("{format} %#z")) {
             return Ok(time.timestamp_millis());
@@ -104,7 +108,8 @@ fn parse_unix(text: &str) -> Option<i64> {
     let digits = format!("{whole}{fraction}000");
     let is_valid =
         matches!(whole.len(), 10 | 13 | 16 | 19) && digits.bytes().all(|byte| byte.is_ascii_digit());
-    is_valid.then(|| digits[..13].parse().ok())?
+    // The first 13 digits are the milliseconds.
+    if is_valid { digits[..13].parse().ok() } else { None }
 }
 
 /// Rewrites a date with the name of a month or a time zone, as `date` prints it in English, with numbers.
@@ -113,6 +118,7 @@ fn reorder_date(text: &str) -> Result<Option<String>, &'static str> {
     words.retain(|word| word.parse::<Weekday>().is_err());
     let has_zone_name =
         words.last().is_some_and(|word| word.len() > 2 && word.chars().all(char::is_alphabetic));
+
     let mut take =
         |test: fn(&str) -> bool| words.iter().position(|word| test(word)).map(|at| words.remove(at));
     let date = if let Some(month) = take(|word| word.parse::<Month>().is_ok()) {
@@ -126,11 +132,13 @@ fn reorder_date(text: &str) -> Result<Option<String>, &'static str> {
     } else {
         return Ok(None);
     };
-    let (clock, half) =
-        (take(|word| word.contains(':')).ok_or(EXAMPLES)?, take(|word| matches!(word, "am" | "pm")));
+
+    let clock = take(|word| word.contains(':')).ok_or(EXAMPLES)?;
+    let half = take(|word| matches!(word, "am" | "pm"));
     let text = format!("{date} {clock} {}", half.unwrap_or_default());
     let parse = |clock| NaiveDateTime::parse_from_str(text.trim(), &format!("%F {clock}")).ok();
     let time = ["%T%.f", "%R", "%I:%M:%S %p", "%I:%M %p"].into_iter().find_map(parse).ok_or(EXAMPLES)?;
+
     let offset = match words[..] {
         [] => String::new(),
         [zone] | [zone, _] if zone.starts_with(['+', '-']) => zone.into(),
@@ -164,7 +172,8 @@ pub fn to_json(mark: Mark) -> Value {
 
 /// Describes a restored state, as text and as JSON.
 pub fn describe(span: &Span, mark: Mark) -> (String, Value) {
-    let (Mark { revision, index, time_ms, .. }, timeline) = (mark, span.timeline);
+    let Mark { revision, index, time_ms, .. } = mark;
+    let timeline = span.timeline;
     let mut json = to_json(mark);
     json["timeline"] = timeline.into();
     (format!("revision {revision} of {} (timeline {timeline}, index {index})", utc(time_ms)), json)

@@ -34,26 +34,29 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
         ([], Some(url)) => (flags.clone(), url.to_owned().into()),
         _ => super::locate(flags, args)?,
     };
-    let (is_json, target) = (wants_json(flags)?, moment::target(flags)?);
+
+    let is_json = wants_json(flags)?;
+    let target = moment::target(flags)?;
     let mut options = options(file::path(url), flags, settings)?;
     // The first member gets no `--bump-revision`, and the others get the one that it has printed.
     options.has_go_cluster_id = false;
     if options.skip_hash_check {
         return Err(Failure::args("a backup is always checked; remove --skip-hash-check"));
     }
+
     let backup = Backup::open(flags, url)?.usable()?;
     let span = backup.select(flags, target)?;
     if !flags.changed("bump-revision") {
         options.revision_bump = default_bump(&backup.catalog.spans, span);
     }
+
     let bump = options.revision_bump;
     // The printed bump must give the other members the same compaction as the default has given the first one.
     let has_default_form = bump > BUMP_UNIT && bump % BUMP_UNIT == 1;
     options.compacts_new_revision = !has_default_form;
-    if !flags.changed("bump-revision")
-        && options.members.len() > 1
-        && bump != default_bump(std::slice::from_ref(span), span)
-    {
+    let is_raised_by_other_timeline =
+        !flags.changed("bump-revision") && bump != default_bump(std::slice::from_ref(span), span);
+    if is_raised_by_other_timeline && options.members.len() > 1 {
         eprintln!(
             "Warning: another timeline has higher revisions, which changes the default of --bump-revision. If members of \
              the new cluster already run, use the flags that their restore has printed; they refuse any other state."
@@ -64,6 +67,7 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
             "exactly a raised revision is marked as compacted; remove --mark-compacted",
         ));
     }
+
     let span = &moment::narrow(flags, span, target)?;
     let base = if flags.changed("base") { format!(" --base={}", flags.uint("base")) } else { String::new() };
     let mut mark = Mark::default();
@@ -74,6 +78,7 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
         replay.finish().map(|_| format!("--timeline={} --at-index={}{base}", span.timeline, mark.index))
     };
     execute(&options, flags, Input::Built(&mut |db, _| replay(db).map_err(|error| error.to_string())))?;
+
     let (text, mut json) = moment::describe(span, mark);
     json["bump_revision"] = bump.into();
     if is_json {

@@ -18,12 +18,13 @@ pub static COMMAND: Command = Command {
     ..Command::DEFAULTS
 };
 
-/// A restore that retention overtakes so often would fail for the operator too.
+/// If retention deletes the objects of a restore this many times in a row, the operator's restore would fail too.
 const RESTORE_ATTEMPTS: u32 = 3;
 
 fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     let (flags, url) = &super::locate(flags, args)?;
-    let (is_json, mut backup) = (wants_json(flags)?, Backup::open(flags, url)?);
+    let is_json = wants_json(flags)?;
+    let mut backup = Backup::open(flags, url)?;
     let timeline = flags.changed("timeline").then(|| flags.uint("timeline"));
     if let Some(timeline) = timeline {
         warn_if_superseded(&backup.catalog, timeline);
@@ -131,7 +132,9 @@ fn restore_beside_retention(
             Err(error) => backup.catalog.has_retired(backup.archive(), error)?,
         };
         backup.catalog = Catalog::read(backup.archive())?;
-        timeline.into_iter().for_each(|timeline| backup.catalog.restrict(timeline));
+        if let Some(timeline) = timeline {
+            backup.catalog.restrict(timeline);
+        }
 
         attempts_left -= 1;
         let is_settled = !is_overtaken && !backup.catalog.spans.is_empty();

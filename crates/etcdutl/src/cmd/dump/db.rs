@@ -54,6 +54,7 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
         path = file::db(&path)?;
     }
     file::exists(&path)?;
+
     let mut printer = Printer::new(flags)?;
     let only_keys = ["prefix", "from-revision", "to-revision"].iter().any(|name| flags.changed(name));
     let buckets: Vec<Bucket> = match flags.text("bucket") {
@@ -64,11 +65,13 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
             Bucket::BY_NAME.into_iter().filter(|bucket| bucket.name() == name).collect()
         }
     };
+
     let reader = file::read(&path, flags).map_err(|error| file::backend_failure(&path, error))?;
     let tx = reader.read();
     let mut releaser = file::PageReleaser::new(&tx);
     let filter = Filter::new(flags);
     let form = ValueForm::new(flags);
+
     for bucket in buckets {
         tx.for_each(bucket, &[], None, |key, value| {
             releaser.add(key.len() + value.len());
@@ -76,7 +79,10 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
                 Bucket::Key => filter.record(key, value, form)?,
                 _ => Some(describe(bucket, key, value)?),
             };
-            record.map_or(Ok(()), |record| printer.print(record)).map_err(Problem::from)
+            if let Some(record) = record {
+                printer.print(record)?;
+            }
+            Ok::<(), Problem>(())
         })
         .map_err(|Problem(text)| {
             let text = format!("{}: bucket {}: {text}", path.display(), bucket.name());
@@ -114,15 +120,18 @@ impl<'a> Filter<'a> {
         if !(self.from..=self.to).contains(&revision.main) {
             return Ok(None);
         }
+
         let kv = KeyValue::decode(value)?;
         if !kv.key.starts_with(self.prefix.as_bytes()) {
             return Ok(None);
         }
+
         let record =
             bucket_record(Bucket::Key).with("revision", revision.to_string()).with_bytes("key", &kv.key);
         if tombstone {
             return Ok(Some(record.with("deleted", true)));
         }
+
         let record = record
             .with_value(&kv.value, form)
             .with("create_revision", kv.create_revision)

@@ -72,6 +72,7 @@ fn internal(request: InternalRaftRequest, data: &Bytes, form: ValueForm) -> Deco
     let record = Record::default;
     let mut ranges = Vec::new();
     let user = request.header.as_ref().map(|header| header.username.clone()).unwrap_or_default();
+
     let (kind, record) = if let Some(put_request) = request.put {
         ("put", put(&put_request, form, &mut ranges))
     } else if let Some(request) = request.delete_range {
@@ -113,6 +114,7 @@ fn internal(request: InternalRaftRequest, data: &Bytes, form: ValueForm) -> Deco
     } else {
         auth(request, data)
     };
+
     // Requests about users have a field `user` of their own.
     let record = if user.is_empty() { record } else { record.with("requested_by", user) };
     DecodedEntry { kind, record, ranges }
@@ -195,7 +197,8 @@ fn txn(request: &TxnRequest, form: ValueForm, ranges: &mut Vec<Range>) -> Record
         request.compare.iter().map(|one| comparison(one, form, ranges).into()).collect();
     let mut branch =
         |ops: &[RequestOp]| ops.iter().map(|op| operation(op, form, ranges).into()).collect::<Vec<Value>>();
-    let (success, failure) = (branch(&request.success), branch(&request.failure));
+    let success = branch(&request.success);
+    let failure = branch(&request.failure);
     Record::default().with("compare", compare).with("success", success).with("failure", failure)
 }
 

@@ -22,6 +22,7 @@ pub static COMMAND: Command = Command {
 fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     let [arg] = args else { return Err(Failure::args("dump snap requires exactly one argument")) };
     let mut printer = Printer::new(flags)?;
+
     for path in files(file::path(arg))? {
         let snapshot = wal::snap::read(&OsDisk, &path)?;
         let members = v2::decode(&snapshot.data)

@@ -82,10 +82,12 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     if !Wal::exists(&OsDisk, &dir) {
         dir = file::wal_dir(&dir);
     }
+
     let mut printer = Printer::new(flags)?;
     let filter = Filter::new(flags);
     filter.kinds.iter().try_for_each(|kind| check_value(flags, "kind", kind))?;
     let form = ValueForm::new(flags);
+
     let mut failed = None;
     wal::records(&OsDisk, &dir, |record| {
         if failed.is_none() {
@@ -142,6 +144,7 @@ fn print(
         Failure::new(code::GENERAL, text)
     };
     let tagged = |kind: &str| Record::default().with("kind", kind);
+
     let (kind, line) = match record.content().map_err(damaged)? {
         Content::Entry(entry) => {
             let is_outside = entry.index.0 < filter.from
@@ -150,10 +153,12 @@ fn print(
             if is_outside {
                 return Ok(());
             }
+
             let DecodedEntry { kind, record: mut described, ranges } = describe(&entry, form);
             if !filter.matches_keys(&ranges) {
                 return Ok(());
             }
+
             let mut line =
                 Record::default().with("index", entry.index.0).with("term", entry.term.0).with("kind", kind);
             line.0.append(&mut described.0);
@@ -176,5 +181,6 @@ fn print(
             ("snapshot", line.with("conf_state", snapshot.conf_state.as_ref().map(conf_state)))
         }
     };
+
     if filter.matches_kind(kind) { Ok(printer.print(line)?) } else { Ok(()) }
 }

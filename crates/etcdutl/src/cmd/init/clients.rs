@@ -15,12 +15,15 @@ pub enum Product {
 impl Product {
     /// Recognizes a product by the name of its client, which may have a suffix as in `patroni-shop`.
     pub fn of(client: &str) -> Option<Product> {
-        let is =
-            |name| client.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with('-'));
-        if is("kube-apiserver") {
+        let is_named = |name: &str| {
+            client.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with('-'))
+        };
+        if is_named("kube-apiserver") {
             Some(Product::KubeApiserver)
+        } else if is_named("patroni") {
+            Some(Product::Patroni)
         } else {
-            is("patroni").then_some(Product::Patroni)
+            None
         }
     }
 
@@ -50,6 +53,7 @@ pub fn check_access(name: &str, access: &str) -> Result<()> {
         )
         .into());
     }
+
     if Product::of(name) == Some(Product::KubeApiserver) {
         return Err(format!("the API server needs the role root to compact; write {name}:root").into());
     }
@@ -90,6 +94,7 @@ pub fn write(folder: &mut Folder, plan: &Plan) -> Result<()> {
     if plan.access.is_empty() && folder.read(SCRIPT)?.is_none() {
         return Ok(());
     }
+
     let mut script = SCRIPT_START.to_owned();
     for (name, access) in &plan.access {
         let place = format!("clients/{name}");
@@ -110,6 +115,7 @@ pub fn write(folder: &mut Folder, plan: &Plan) -> Result<()> {
         }
         script += &grants(name, access);
     }
+
     if plan.access.values().any(|access| is_limited(access)) {
         script += &format!("\nenable_authentication {}", plan.clients.join(" "));
     }
@@ -253,7 +259,8 @@ fn namespace_lines(name: &str, access: &[String], earlier: &str) -> String {
     )
 }
 
-/// Returns the prefix without a scope. It ends with one below Patroni's default namespace, or if the client is named after it.
+/// Returns `prefix` without Patroni's scope. A prefix is taken to include a scope if it lies below Patroni's default
+/// namespace, or if it ends with the scope in the client's name, `patroni-SCOPE`.
 fn namespace_of<'a>(name: &str, prefix: &'a str) -> &'a str {
     const DEFAULT: &str = "/service/";
     if prefix.starts_with(DEFAULT) {

@@ -126,26 +126,11 @@ impl Folder {
 
     /// Writes the changes in order, each file atomically and only for its owner. Returns their names.
     pub fn write(self) -> Result<Vec<String>> {
-        let write = |path: &Path, content: &[u8], replaces_key: bool| -> io::Result<()> {
-            let dir = disk::parent(path);
-            DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
-            let mut file = tempfile::NamedTempFile::new_in(dir)?;
-            file.write_all(content)?;
-            if path.extension() == Some("sh".as_ref()) {
-                file.as_file().set_permissions(fs::Permissions::from_mode(0o700))?;
-            }
-            file.as_file().sync_all()?;
-            if path.extension() == Some("key".as_ref()) && !replaces_key {
-                file.persist_noclobber(path)
-            } else {
-                file.persist(path)
-            }?;
-            OsDisk.sync_dir(dir)
-        };
         for (name, content) in &self.changes {
-            write(&self.path(name), content, self.replaced_keys.contains(name))
+            write_file(&self.path(name), content, self.replaced_keys.contains(name))
                 .map_err(|error| self.failed(name, &error))?;
         }
+
         for name in self.removals.iter().filter(|name| self.path(name).exists()) {
             let path = self.path(name);
             fs::remove_file(&path).map_err(|error| self.failed(name, &error))?;
@@ -162,4 +147,24 @@ impl Folder {
             golang::io_error(error)
         )
     }
+}
+
+/// Writes a file atomically and durably. Fails if the file is an existing key, unless `replaces_key`.
+fn write_file(path: &Path, content: &[u8], replaces_key: bool) -> io::Result<()> {
+    let dir = disk::parent(path);
+    DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+
+    let mut file = tempfile::NamedTempFile::new_in(dir)?;
+    file.write_all(content)?;
+    if path.extension() == Some("sh".as_ref()) {
+        file.as_file().set_permissions(fs::Permissions::from_mode(0o700))?;
+    }
+    file.as_file().sync_all()?;
+
+    if path.extension() == Some("key".as_ref()) && !replaces_key {
+        file.persist_noclobber(path)?;
+    } else {
+        file.persist(path)?;
+    }
+    OsDisk.sync_dir(dir)
 }

@@ -67,7 +67,7 @@ pub fn at(folder: &Folder, stems: &[String]) -> Result<Vec<Issued>> {
     Ok(texts.iter().flatten().filter_map(|text| Issued::parse(text)).collect())
 }
 
-/// Keeps the current certificates of all in `plan`.
+/// Keeps a copy of the current certificates of all members and clients in `plan`.
 pub fn record(folder: &mut Folder, plan: &Plan) -> Result<()> {
     let members = plan.members.iter().chain(&plan.removed).flat_map(|member| member_stems(&member.name));
     let clients = plan.clients.iter().map(String::as_str).chain([ADMIN]).flat_map(client_stems);

@@ -122,24 +122,47 @@ const ADMIN: &str = "root";
 const ROOT_PASSWORD: &str = "admin/root.password";
 const BACKUP_KEY: &str = "admin/backup.key";
 
+/// What a run does with the directory.
+#[derive(Clone, Copy, PartialEq)]
+enum Mode {
+    /// Creates the directory of a new cluster.
+    Bootstrap,
+    /// Rebuilds the lost directory of a running cluster.
+    Adopt,
+    /// Changes the directory of an earlier run.
+    Update,
+}
+
 fn run(flags: &Flags, args: &[Bytes]) -> std::result::Result<(), Failure> {
-    let Some((dir, members)) = args.split_first().filter(|(dir, _)| {
-        !dir.is_empty() && !dir.rsplit(|byte| *byte == b'/').take(1).any(|name| name.contains(&b'='))
-    }) else {
+    let Some((dir, members)) = args.split_first().filter(|(dir, _)| is_directory_argument(dir)) else {
         return Err(Failure::args(
             "init requires a directory first, as in: etcdutl init cluster m1=10.0.0.1",
         ));
     };
+    check_flags(flags, members)?;
+    init(flags, &file::path(dir), members).map_err(|error| Failure::new(code::GENERAL, error.to_string()))
+}
+
+/// Returns false for an empty argument, and for one that looks like `NAME=ADDRESS`.
+fn is_directory_argument(arg: &[u8]) -> bool {
+    let last_component = arg.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
+    !arg.is_empty() && !last_component.contains(&b'=')
+}
+
+/// Rejects flags that do not apply, and changes that need separate runs.
+fn check_flags(flags: &Flags, members: &[Bytes]) -> std::result::Result<(), Failure> {
     if flags.text("write-out") != "simple" {
         return Err(Failure::args("init only prints text; leave out -w"));
     }
     if flags.is_on("force") && flags.text("new-ca").is_empty() && !flags.changed("revoke") {
         return Err(Failure::args("--force applies only to --new-ca and --revoke; leave it out"));
     }
+
     let changes_members = !members.is_empty() || flags.changed("remove") || flags.is_on("convert");
     if changes_members && !flags.text("new-ca").is_empty() {
         return Err(Failure::args("--new-ca cannot change the members too; do that in a run of its own"));
     }
+
     let changes_more =
         changes_members || ["client", "forget", "new-ca"].iter().any(|name| flags.changed(name));
     if flags.changed("revoke") && changes_more {
@@ -147,42 +170,35 @@ fn run(flags: &Flags, args: &[Bytes]) -> std::result::Result<(), Failure> {
             "--revoke cannot change members, clients or CAs too; do that in a run of its own",
         ));
     }
-    init(flags, &file::path(dir), members).map_err(|error| Failure::new(code::GENERAL, error.to_string()))
+    Ok(())
 }
 
 fn init(flags: &Flags, dir: &Path, members: &[Bytes]) -> Result<()> {
     let mut folder = Folder::new(dir)?;
     let stored = read_plan(&mut folder, dir, flags)?;
-    let adopts = !flags.text("adopt").is_empty();
-    let creates_cluster = stored.is_none() && !adopts;
-    let is_first_run = stored.is_none();
+    let mode = match stored {
+        Some(_) => Mode::Update,
+        None if flags.text("adopt").is_empty() => Mode::Bootstrap,
+        None => Mode::Adopt,
+    };
     let stored = stored.unwrap_or_else(Plan::new);
     issued::record(&mut folder, &stored)?;
     let mut existing_configs = read_configs(&folder, &stored)?;
 
     // `before` has the members and clients that keep their keys.
-    let mut before = stored.clone();
-    let forgotten = flags.list("forget");
-    forgotten.iter().filter(|name| *name != ADMIN).try_for_each(|name| before.forget(name, dir))?;
-    flags.list("remove").iter().try_for_each(|name| before.remove(name))?;
-    before.removed.retain(|member| dir.join(&member.name).exists());
-    let members_before = before.members.clone();
-    before.revoking.retain(|name| name == ADMIN || members_before.iter().any(|member| member.name == *name));
+    let mut before = without_dropped(&stored, dir, flags)?;
     let revocation =
         revocation::prepare(&mut folder, &mut before, &flags.list("revoke"), flags.is_on("force"))?;
 
-    let mut plan = before.clone();
-    let members = members.iter().map(|arg| Member::parse(&String::from_utf8_lossy(arg)));
-    let joins = !is_first_run && (plan.has_members_file || !plan.members.is_empty());
-    plan.add_members(members.collect::<Result<_>>()?, joins)?;
-    plan.add_clients(&flags.list("client"))?;
-    if adopts {
+    let mut plan = with_added(&before, members, flags, mode)?;
+    if mode == Mode::Adopt {
         existing_configs.push(adoption::adopt(&mut folder, &mut plan, Path::new(flags.text("adopt")))?);
     }
     plan.set_backup_url(flags.text("backup-url"))?;
     if flags.changed("days") {
         plan.days = Some(flags.int("days"));
     }
+
     let mut validity = Validity::new(plan.days.unwrap_or(flags.int("days")), flags.is_on("renew"))?;
     if flags.is_on("convert") && !plan.has_members_file {
         running::compare_members(&folder, &plan)?;
@@ -190,36 +206,24 @@ fn init(flags: &Flags, dir: &Path, members: &[Bytes]) -> Result<()> {
     }
 
     let step = Step::parse(flags.text("new-ca"), before.rotation)?;
-    let mut checks = String::new();
-    if let Some(step) = step {
-        if before.rotation.is_some_and(|last| last != step) {
-            checks = readiness::check(&folder, &before, step, flags.is_on("force"))?;
-        }
-        validity.replaces_keys = step == Step::Issue && before.rotation == Some(Step::Trust);
-        rotation::begin(&mut folder, &mut plan, step)?;
-    }
+    let checks = match step {
+        Some(step) => begin_rotation(&mut folder, &before, &mut plan, step, flags)?,
+        None => String::new(),
+    };
+    validity.replaces_keys = step == Some(Step::Issue) && before.rotation == Some(Step::Trust);
 
-    if creates_cluster && !plan.access.is_empty() && folder.read(ROOT_PASSWORD)?.is_none() {
+    if mode == Mode::Bootstrap && !plan.access.is_empty() && folder.read(ROOT_PASSWORD)?.is_none() {
         folder.set(ROOT_PASSWORD, clients::new_password())?;
     }
     let settings = Settings::open(&mut folder, &mut plan, &existing_configs)?;
-    let clients = Authority::open(&mut folder, "ca", is_first_run, validity)?;
-    let peers = Authority::open(&mut folder, "peer-ca", is_first_run, validity)?;
-    let change = Change { before: &before, plan: &plan, validity, revocation: &revocation };
+    let clients = Authority::open(&mut folder, "ca", mode != Mode::Update, validity)?;
+    let peers = Authority::open(&mut folder, "peer-ca", mode != Mode::Update, validity)?;
 
-    change.write_certificates(&mut folder, [&clients, &peers])?;
-    let own_keys = change.write_configs(&mut folder, &settings)?;
-    change.write_secrets(&mut folder)?;
-    for authority in [&clients, &peers] {
-        lists::write(&mut folder, &plan, authority, &revocation.certificates)?;
-    }
-    if plan.has_members_file {
-        write_members_files(&mut folder, &plan, creates_cluster)?;
-    }
-    let is_admin_new = is_first_run || forgotten.iter().any(|name| name == ADMIN);
-    change.write_users(&mut folder, &clients, is_admin_new)?;
-    clients::write(&mut folder, &plan)?;
-    issued::record(&mut folder, &plan)?;
+    let is_admin_new = mode != Mode::Update || flags.list("forget").iter().any(|name| name == ADMIN);
+    let change =
+        Change { mode, before: &before, plan: &plan, validity, revocation: &revocation, is_admin_new };
+    let own_keys = change.write(&mut folder, &settings, [&clients, &peers])?;
+
     let mut warnings = [settings.warnings(), change.missing_files(&folder)?].concat();
     rotation::finish(&mut folder, &mut plan)?;
 
@@ -230,9 +234,11 @@ fn init(flags: &Flags, dir: &Path, members: &[Bytes]) -> Result<()> {
         last_steps.push(report::revocation_step(dir, &removed));
     }
 
-    // This file is the last, so that it lists nobody whose key is missing.
+    // The plan is written last, so that it never lists a member or client whose key is missing.
     folder.set(PLAN_FILE, serde_json::to_string_pretty(&plan)? + "\n")?;
+
     let changed = &folder.write()?;
+
     let run = report::Run {
         dir,
         changed,
@@ -247,13 +253,58 @@ fn init(flags: &Flags, dir: &Path, members: &[Bytes]) -> Result<()> {
         Some(step) => {
             checks + &run.changed_settings() + &report::rotation(dir, step, clients.cross_signed_until())
         }
-        None if adopts => report::adoption(dir, &plan),
+        None if mode == Mode::Adopt => report::adoption(dir, &plan),
         None => run.report(),
     };
     print!("{report}");
     Ok(())
 }
 
+/// Returns the `stored` plan without the members and clients that `--forget` and `--remove` name.
+fn without_dropped(stored: &Plan, dir: &Path, flags: &Flags) -> Result<Plan> {
+    let mut plan = stored.clone();
+    for name in flags.list("forget") {
+        if name != ADMIN {
+            plan.forget(&name, dir)?;
+        }
+    }
+    for name in flags.list("remove") {
+        plan.remove(&name)?;
+    }
+
+    plan.removed.retain(|member| dir.join(&member.name).exists());
+    let members = &plan.members;
+    plan.revoking.retain(|name| name == ADMIN || members.iter().any(|member| member.name == *name));
+    Ok(plan)
+}
+
+/// Returns `before` with the members in the arguments and the clients of `--client`.
+fn with_added(before: &Plan, members: &[Bytes], flags: &Flags, mode: Mode) -> Result<Plan> {
+    let members = members.iter().map(|arg| Member::parse(&String::from_utf8_lossy(arg)));
+    let joins = mode == Mode::Update && (before.has_members_file || !before.members.is_empty());
+
+    let mut plan = before.clone();
+    plan.add_members(members.collect::<Result<_>>()?, joins)?;
+    plan.add_clients(&flags.list("client"))?;
+    Ok(plan)
+}
+
+/// Begins a step of `--new-ca`. Returns the report of the check that the cluster has completed the previous step.
+fn begin_rotation(
+    folder: &mut Folder,
+    before: &Plan,
+    plan: &mut Plan,
+    step: Step,
+    flags: &Flags,
+) -> Result<String> {
+    let checks = if before.rotation.is_some_and(|last| last != step) {
+        readiness::check(folder, before, step, flags.is_on("force"))?
+    } else {
+        String::new()
+    };
+    rotation::begin(folder, plan, step)?;
+    Ok(checks)
+}
 fn read_configs(folder: &Folder, plan: &Plan) -> Result<Vec<String>> {
     let configs = plan.members.iter().map(|member| read_config(folder, member));
     configs.filter_map(Result::transpose).collect()
@@ -263,7 +314,7 @@ fn read_config(folder: &Folder, member: &Member) -> Result<Option<String>> {
     Ok(folder.read(&texts::config_file(member))?.filter(|text| !text.trim().is_empty()))
 }
 
-/// Returns the plan of an earlier run, or `None` for a new directory. Fails if the flags need the other.
+/// Returns the plan of an earlier run, or `None` for a new directory. Fails if the flags do not fit that case.
 fn read_plan(folder: &mut Folder, dir: &Path, flags: &Flags) -> Result<Option<Plan>> {
     let stored = folder
         .read(PLAN_FILE)?
@@ -271,6 +322,7 @@ fn read_plan(folder: &mut Folder, dir: &Path, flags: &Flags) -> Result<Option<Pl
         .transpose();
     let stored: Option<Plan> =
         stored.map_err(|error| format!("{PLAN_FILE}: {error}; correct it, or restore it from a copy"))?;
+
     if stored.is_none() && ["ca/ca.key", "admin/root.key"].iter().any(|key| dir.join(key).exists()) {
         return Err(format!("the directory has keys, but no {PLAN_FILE}; put it back, or name a new directory for a new cluster").into());
     }
@@ -293,14 +345,39 @@ fn read_plan(folder: &mut Folder, dir: &Path, flags: &Flags) -> Result<Option<Pl
 
 /// What a run changes.
 struct Change<'a> {
+    mode: Mode,
     /// The members and clients that keep their keys.
     before: &'a Plan,
     plan: &'a Plan,
     validity: Validity,
     revocation: &'a Revocation,
+    /// Whether the administrator may get a new key.
+    is_admin_new: bool,
 }
 
 impl Change<'_> {
+    /// Writes the files of all members and clients. Returns the keys in which each member differs from the settings.
+    fn write(
+        &self,
+        folder: &mut Folder,
+        settings: &Settings,
+        [clients, peers]: [&Authority; 2],
+    ) -> Result<BTreeMap<String, Vec<Key>>> {
+        self.write_certificates(folder, [clients, peers])?;
+        let own_keys = self.write_configs(folder, settings)?;
+        self.write_secrets(folder)?;
+        for authority in [clients, peers] {
+            lists::write(folder, self.plan, authority, &self.revocation.certificates)?;
+        }
+        if self.plan.has_members_file {
+            write_members_files(folder, self.plan, self.mode)?;
+        }
+
+        self.write_users(folder, clients)?;
+        clients::write(folder, self.plan)?;
+        issued::record(folder, self.plan)?;
+        Ok(own_keys)
+    }
     fn validity_for(&self, name: &str) -> Validity {
         let is_rekeyed = self.revocation.rekeyed.iter().any(|rekeyed| rekeyed == name);
         Validity { replaces_keys: self.validity.replaces_keys || is_rekeyed, ..self.validity }
@@ -374,9 +451,10 @@ impl Change<'_> {
     fn write_secrets(&self, folder: &mut Folder) -> Result<()> {
         let new_key = || Ok(backup::Keys::format(UnwrapErr(SysRng).random()).1);
         let is_backup_new = self.before.backup_url.is_none();
-        let backup_key =
-            self.plan.backup_url.as_ref().map(|_| folder.key(BACKUP_KEY, is_backup_new, new_key));
-        let backup_key = backup_key.transpose()?;
+        let backup_key = match self.plan.backup_url {
+            Some(_) => Some(folder.key(BACKUP_KEY, is_backup_new, new_key)?),
+            None => None,
+        };
         if backup_key.as_ref().is_some_and(|key| backup::Keys::parse(key).is_err()) {
             return Err(format!("{BACKUP_KEY} is not a key; restore it from a member").into());
         }
@@ -397,9 +475,9 @@ impl Change<'_> {
     }
 
     /// Gives the administrator and each client their certificates and their `env`.
-    fn write_users(&self, folder: &mut Folder, clients: &Authority, is_admin_new: bool) -> Result<()> {
+    fn write_users(&self, folder: &mut Folder, clients: &Authority) -> Result<()> {
         let admin = (Subject::Name(ADMIN), Vec::new());
-        clients.issue(folder, ["admin", ADMIN], admin, is_admin_new, self.validity_for(ADMIN))?;
+        clients.issue(folder, ["admin", ADMIN], admin, self.is_admin_new, self.validity_for(ADMIN))?;
         folder.set("admin/env", texts::env(self.plan, &folder.path("admin"), ADMIN))?;
 
         for name in &self.plan.clients {
@@ -432,7 +510,8 @@ impl Change<'_> {
 }
 
 /// Gives all members the list. Only the first list permits a bootstrap, because a later one may name only empty machines.
-fn write_members_files(folder: &mut Folder, plan: &Plan, creates_cluster: bool) -> Result<()> {
+fn write_members_files(folder: &mut Folder, plan: &Plan, mode: Mode) -> Result<()> {
+    let creates_cluster = mode == Mode::Bootstrap;
     let list = texts::members_file(plan, creates_cluster);
     for member in plan.members.iter().chain(&plan.removed) {
         let path = format!("{}/{MEMBERS_FILE}", member.name);

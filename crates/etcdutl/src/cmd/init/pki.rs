@@ -14,7 +14,7 @@ use super::{Folder, Result};
 
 const DAY: Duration = Duration::from_secs(86_400);
 const AUTHORITY_DAYS: u32 = 3650;
-/// Members warn for as long before a certificate expires.
+/// A certificate is renewed this many days before it expires, which is when members begin to warn.
 const RENEWAL_DAYS: u32 = 30;
 
 #[derive(Clone, Copy)]
@@ -62,9 +62,11 @@ impl Authority {
         is_new: bool,
         issued: Validity,
     ) -> Result<Authority> {
-        let (stem, common_name) = (format!("ca/{name}"), authority_name(name));
+        let stem = format!("ca/{name}");
+        let common_name = authority_name(name);
         let key = key(folder, &stem, is_new)?;
         let params = authority_params(name)?;
+
         let certificate = match lasting(folder, &stem, (Subject::Name(&common_name), &key), issued.days)? {
             Some(certificate) => certificate,
             None => params.self_signed(&key)?.pem(),
@@ -79,6 +81,7 @@ impl Authority {
         let is_current = certificates(&crossed).next().is_some_and(is_for_this_key);
         let chain =
             certificates(&crossed).filter(|_| is_current).take_while(is_lasting).map(String::from).collect();
+
         Ok(Authority { name, issuer: Issuer::new(params, key), certificate, chain })
     }
 
@@ -96,6 +99,7 @@ impl Authority {
             reason_code: None,
             invalidity_date: None,
         });
+
         let params = CertificateRevocationListParams {
             this_update: (now - DAY).into(),
             next_update: (now + DAY * AUTHORITY_DAYS).into(),
@@ -108,7 +112,7 @@ impl Authority {
         Ok(params.signed_by(&self.issuer)?.der().to_vec())
     }
 
-    /// Lets the certificate file of a server end with the current chain.
+    /// Puts the current chain at the end of a server's certificate file.
     fn complete_chain(&self, folder: &mut Folder, path: &str) -> Result<()> {
         let text = folder.require(path)?;
         let (crossed, others): (Vec<_>, Vec<_>) =
@@ -133,18 +137,19 @@ impl Authority {
         if validity.replaces_keys {
             folder.replace_key(&format!("{stem}.key"), KeyPair::generate()?.serialize_pem())?;
         }
+
         let key = key(folder, &stem, is_new)?;
         let is_server = !addresses.is_empty();
-        if validity.replaces_keys
-            || lasting(folder, &stem, (subject, &key), RENEWAL_DAYS)?.is_none()
-            || validity.renews
-        {
+        let is_due =
+            validity.replaces_keys || lasting(folder, &stem, (subject, &key), RENEWAL_DAYS)?.is_none();
+        if is_due || validity.renews {
             let serves = is_server.then_some(ExtendedKeyUsagePurpose::ServerAuth);
             let mut params = params(subject, addresses, validity.days)?;
             params.extended_key_usages =
                 serves.into_iter().chain([ExtendedKeyUsagePurpose::ClientAuth]).collect();
             params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-            (params.is_ca, params.use_authority_key_identifier_extension) = (IsCa::ExplicitNoCa, true);
+            params.is_ca = IsCa::ExplicitNoCa;
+            params.use_authority_key_identifier_extension = true;
             folder.set(&format!("{stem}.pem"), params.signed_by(&key, &self.issuer)?.pem())?;
         }
         if is_server {
@@ -234,15 +239,19 @@ fn key(folder: &mut Folder, stem: &str, is_new: bool) -> Result<KeyPair> {
 }
 
 fn params(subject: Subject<'_>, addresses: Vec<String>, days: u32) -> Result<CertificateParams> {
-    let (mut params, now) = (CertificateParams::new(addresses)?, SystemTime::now());
+    let mut params = CertificateParams::new(addresses)?;
+    let now = SystemTime::now();
     params.distinguished_name = rcgen::DistinguishedName::new();
+
     match subject {
         Subject::Name(name) => params.distinguished_name.push(DnType::CommonName, name),
         Subject::Unit(unit) => params.distinguished_name.push(DnType::OrganizationalUnitName, unit),
     }
+
     params.serial_number = Some(rand::random::<[u8; 16]>().to_vec().into());
     // The clocks of other machines may be behind.
-    (params.not_before, params.not_after) = ((now - DAY).into(), (now + DAY * days).into());
+    params.not_before = (now - DAY).into();
+    params.not_after = (now + DAY * days).into();
     Ok(params)
 }
 
@@ -257,12 +266,14 @@ fn lasting(
         Subject::Name(name) => format!("CN={name}"),
         Subject::Unit(unit) => format!("OU={unit}"),
     };
+
     let Some(text) = folder.read(&format!("{stem}.pem"))? else { return Ok(None) };
     let pem = x509_parser::pem::parse_x509_pem(text.as_bytes()).ok().map(|(_, pem)| pem);
     let certificate = pem.as_ref().and_then(|pem| pem.parse_x509().ok()).filter(|certificate| {
         certificate.subject().to_string() == subject
             && *certificate.public_key().subject_public_key.data == *key.der_bytes()
     });
+
     let certificate = certificate.ok_or(format!(
         "{stem}.pem is not the certificate that init has made for {stem}.key; restore both from a copy"
     ))?;

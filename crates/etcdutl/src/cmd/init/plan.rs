@@ -117,7 +117,7 @@ impl Member {
     pub fn certified_addresses(&self, role: &str) -> Vec<String> {
         let mut addresses = [vec![self.address.clone()], self.other_addresses.clone()].concat();
         // Members on one machine all connect from 127.0.0.1, and the others serve clients there.
-        let is_needed = self.address.starts_with("127.") || role == "server" && !self.is_on_loopback();
+        let is_needed = self.address.starts_with("127.") || (role == "server" && !self.is_on_loopback());
         if is_needed && !addresses.iter().any(|address| address == "127.0.0.1") {
             addresses.push("127.0.0.1".into());
         }
@@ -159,6 +159,7 @@ impl Plan {
             self.access.remove(name);
             dir.join("clients").join(name)
         };
+
         if folder.exists() {
             return Err(
                 format!("{} still exists; remove it, and run the command again", folder.display()).into()
@@ -199,6 +200,7 @@ impl Plan {
                 )
                 .into());
             }
+
             match self.members.iter_mut().find(|old| old.name == new.name || old.address == new.address) {
                 Some(old) if (&old.name, &old.address) == (&new.name, &new.address) => {
                     old.other_addresses.extend(new.other_addresses);
@@ -211,6 +213,7 @@ impl Plan {
                 None => self.members.push(Member { joins, ..new }),
             }
         }
+
         if self.members.is_empty() {
             return Err("name the members, as in m1=10.0.0.1 m2=10.0.0.2 m3=10.0.0.3".into());
         }
@@ -223,6 +226,7 @@ impl Plan {
             Some((name, access)) => (name, Some(access)),
             None => (client.as_str(), None),
         });
+
         for (name, access) in clients.clone() {
             check_name(name, &["ca", super::ADMIN])?;
             if !self.clients.iter().any(|known| known == name) {
@@ -236,8 +240,11 @@ impl Plan {
                 }
             }
         }
+
         for (name, access) in clients {
-            access.map_or(Ok(()), |access| clients::check_limit(name, access, &self.access[name]))?;
+            if let Some(access) = access {
+                clients::check_limit(name, access, &self.access[name])?;
+            }
         }
 
         for member in &self.members {
@@ -254,23 +261,25 @@ impl Plan {
     }
 
     pub fn set_backup_url(&mut self, backup_url: &str) -> Result<()> {
-        if !backup_url.is_empty() {
-            // Only the members may have the credentials that a full check needs.
-            let is_known = ["file:///", "s3://", "gs://", "az://"].iter().any(|start| {
-                backup_url.strip_prefix(start).is_some_and(|rest| !rest.is_empty() && !rest.starts_with('/'))
-            });
-            if !is_known {
-                return Err(
-                    "invalid --backup-url; give file:///PATH, s3://BUCKET, gs://BUCKET or az://CONTAINER"
-                        .into(),
-                );
-            }
-            if self.backup_url.get_or_insert_with(|| backup_url.into()) != backup_url {
-                return Err(
-                    "the backup has another URL; to move it, change cluster.json and each etcd.conf.yml"
-                        .into(),
-                );
-            }
+        if backup_url.is_empty() {
+            return Ok(());
+        }
+
+        // Only the members may have the credentials that a full check needs.
+        let is_known = ["file:///", "s3://", "gs://", "az://"].iter().any(|start| {
+            backup_url.strip_prefix(start).is_some_and(|rest| !rest.is_empty() && !rest.starts_with('/'))
+        });
+        if !is_known {
+            return Err(
+                "invalid --backup-url; give file:///PATH, s3://BUCKET, gs://BUCKET or az://CONTAINER".into(),
+            );
+        }
+
+        let stored_url = self.backup_url.get_or_insert_with(|| backup_url.into());
+        if stored_url != backup_url {
+            return Err(
+                "the backup has another URL; to move it, change cluster.json and each etcd.conf.yml".into()
+            );
         }
         Ok(())
     }

@@ -8,14 +8,14 @@ use super::running::{self, Answer};
 use super::{Folder, Plan, Result, pki};
 
 /// The old and the new CA of one port.
-struct Change {
+struct CaChange {
     name: &'static str,
     old_key_ids: Vec<String>,
     new_key_id: String,
 }
 
-impl Change {
-    fn read(folder: &Folder, name: &'static str, step: Step) -> Result<Change> {
+impl CaChange {
+    fn read(folder: &Folder, name: &'static str, step: Step) -> Result<CaChange> {
         let new_file =
             if step == Step::Issue { rotation::next_file(name, "pem") } else { format!("ca/{name}.pem") };
         let new_key_id = pki::authority_key_id(name, &folder.require(&new_file)?)
@@ -23,7 +23,7 @@ impl Change {
         let old = folder.require(&rotation::old_file(name))?;
         let old_key_ids =
             rotation::certificates(&old).filter_map(|old| pki::authority_key_id(name, old)).collect();
-        Ok(Change { name, old_key_ids, new_key_id })
+        Ok(CaChange { name, old_key_ids, new_key_id })
     }
 
     /// Both CAs have the same name, so a certificate without a key ID may be from the old one.
@@ -44,7 +44,7 @@ struct Findings {
 
 /// Returns what to tell the operator before the files of `step`. Fails if the cluster is not ready, unless `is_forced`.
 pub fn check(folder: &Folder, plan: &Plan, step: Step, is_forced: bool) -> Result<String> {
-    let [clients, peers] = AUTHORITIES.map(|name| Change::read(folder, name, step));
+    let [clients, peers] = AUTHORITIES.map(|name| CaChange::read(folder, name, step));
     let answers = running::ask(folder, &plan.members)?;
     let Findings { problems, warnings } = judge(plan, step, [&clients?, &peers?], &answers);
 
@@ -59,6 +59,7 @@ pub fn check(folder: &Folder, plan: &Plan, step: Step, is_forced: bool) -> Resul
         )
         .into());
     }
+
     let checked =
         plan.members.iter().zip(&answers).filter(|(_, answer)| matches!(answer, Answer::Report(..)));
     let checked = Vec::from_iter(checked.map(|(member, _)| member.name.as_str())).join(", ");
@@ -73,7 +74,7 @@ pub fn check(folder: &Folder, plan: &Plan, step: Step, is_forced: bool) -> Resul
     })
 }
 
-fn judge(plan: &Plan, step: Step, [clients, peers]: [&Change; 2], answers: &[Answer]) -> Findings {
+fn judge(plan: &Plan, step: Step, [clients, peers]: [&CaChange; 2], answers: &[Answer]) -> Findings {
     let mut findings = Findings::default();
     let is_cluster_reachable = answers.iter().any(|answer| !matches!(answer, Answer::Unreachable(_)));
     let mut reports: BTreeMap<&str, &Report> = BTreeMap::new();
@@ -133,7 +134,7 @@ fn judge(plan: &Plan, step: Step, [clients, peers]: [&Change; 2], answers: &[Ans
     findings
 }
 
-fn judge_certificates_of_clients(findings: &mut Findings, member: &str, port: &Port, change: &Change) {
+fn judge_certificates_of_clients(findings: &mut Findings, member: &str, port: &Port, change: &CaChange) {
     for connection in port.open.iter().filter(|connection| change.is_old(connection.certificate.as_ref())) {
         findings.problems.insert(format!(
             "{} is connected with a certificate of the old CA; install its new files, and restart it, or the members one at \
@@ -190,7 +191,7 @@ mod tests {
     fn findings(step: Step, answers: &[Answer]) -> [Vec<String>; 2] {
         let mut plan = Plan::new();
         plan.members.extend((1..=answers.len()).map(|n| Member::parse(&format!("m{n}=10.0.0.{n}")).unwrap()));
-        let [clients, peers] = AUTHORITIES.map(|name| Change {
+        let [clients, peers] = AUTHORITIES.map(|name| CaChange {
             name,
             old_key_ids: vec!["old".into()],
             new_key_id: "new".into(),

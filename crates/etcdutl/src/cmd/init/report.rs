@@ -195,11 +195,12 @@ impl Run<'_> {
         self.plan.members.iter().filter(|member| self.before.member(&member.name).is_none()).collect()
     }
 
-    /// Says which files go to which machine.
+    /// Returns the instructions that name the files for each machine.
     fn installation(&self, folders: &BTreeMap<&str, Vec<&str>>) -> Vec<String> {
         let mut lines = Vec::new();
         let mut has_changed_settings = false;
         let new = self.new_members();
+
         for member in self.plan.members.iter().chain(&self.plan.removed) {
             let Member { name, address, .. } = member;
             let Some(files) = folders.get(name.as_str()) else { continue };
@@ -216,6 +217,7 @@ impl Run<'_> {
                 lines.extend(self.update_commands(name, files));
             }
         }
+
         if has_changed_settings {
             lines.push(
                 "diff shows what changes on the machine, and the old file stays as etcd.conf.yml~. If it shows an edit that you\n\
@@ -320,6 +322,7 @@ impl Run<'_> {
                 member.url(PEER_PORT)
             ));
         }
+
         if let [Member { name, .. }] = &self.before.members[..]
             && !new.is_empty()
         {
@@ -396,11 +399,13 @@ impl Run<'_> {
                 shell_word(self.dir)
             ));
         }
+
         for name in self.plan.revoking.iter().filter(|name| self.stored.revoking.contains(name)) {
             lines.push(format!(
                 "The earlier certificates of {name} are still valid; end them with --revoke={name}."
             ));
         }
+
         if self.before.backup_url != self.plan.backup_url {
             let share = self.plan.backup_url.as_ref().and_then(|url| url.strip_prefix("file://"));
             if share.is_some_and(|share| !share.starts_with("/mnt/")) {

@@ -1,4 +1,4 @@
-//! `--revoke`: ends all certificates of a name.
+//! `--revoke`: revokes all certificates of a member or client.
 //!
 //! The cluster cannot do without a current member or `root`. These get new keys in a first run. A second run revokes their
 //! earlier certificates, once those are out of use.
@@ -32,6 +32,7 @@ pub fn prepare(
     if names.is_empty() {
         return Ok(revocation);
     }
+
     let answers = running::ask(folder, &plan.members)?;
     for name in BTreeSet::from_iter(names) {
         revocation.add(folder, plan, name, &answers)?;
@@ -49,6 +50,7 @@ pub fn prepare(
         }
         revocation.notes.insert(0, format!("Warning: --force revokes them anyway:\n{}", details.trim_end()));
     }
+
     revocation.notes.extend(members_without_lists(plan, &answers));
     if !plan.knows_all_certificates {
         revocation.notes.push(
@@ -70,6 +72,7 @@ impl Revocation {
             )
             .into());
         }
+
         if plan.clients.iter().any(|client| client == name) {
             delete_client(folder, plan, name);
         }
@@ -80,7 +83,7 @@ impl Revocation {
         plan.revoking.retain(|pending| pending != name);
         if is_needed && !has_new_keys {
             plan.revoking.push(name.to_owned());
-            self.begin(folder, name);
+            self.rekey(folder, name);
             // A client may have the name of a member.
             certificates.retain(|issued| !issued.is_of_member && name != ADMIN);
             self.certificates.extend(certificates);
@@ -99,8 +102,8 @@ impl Revocation {
                 None => use_by_root(plan, answers, &earlier),
             });
         } else if was_member {
-            let is_told = answers.iter().any(|answer| matches!(answer, Answer::Report(..)));
-            if is_told {
+            let has_report = answers.iter().any(|answer| matches!(answer, Answer::Report(..)));
+            if has_report {
                 self.check_removal(name, answers);
             } else {
                 // The leaving members may still be the whole cluster.
@@ -123,7 +126,8 @@ impl Revocation {
         Ok(())
     }
 
-    fn begin(&mut self, folder: &Folder, name: &str) {
+    /// Gives a current member or `root` new keys, as the first of two runs.
+    fn rekey(&mut self, folder: &Folder, name: &str) {
         let step = match name {
             ADMIN => {
                 "Give the new admin/root.pem and admin/root.key to all who need them, and restart their programs"
@@ -138,7 +142,7 @@ impl Revocation {
         ));
     }
 
-    /// Until the leader has removed a member, the quorum may need it.
+    /// Reports a problem if `name` is still a member, because the quorum may need it until the leader has removed it.
     fn check_removal(&mut self, name: &str, answers: &[Answer]) {
         let lists = Vec::from_iter(answers.iter().filter_map(|answer| match answer {
             Answer::Report(_, members) => Some(members),
@@ -220,8 +224,10 @@ fn members_without_lists(plan: &Plan, answers: &[Answer]) -> Option<String> {
         Answer::NoReport => Some(false),
         Answer::Refused(_) | Answer::Unreachable(_) => None,
     };
+
     // The members of a directory that this release has created have had the lists from their start.
     let is_doubtful = |answer: &Answer| !has_lists(answer).unwrap_or(plan.knows_all_certificates);
+
     let members = plan.members.iter().zip(answers).filter(|(_, answer)| is_doubtful(answer));
     let names = Vec::from_iter(members.map(|(member, _)| member.name.as_str())).join(", ");
     (!names.is_empty()).then(|| {

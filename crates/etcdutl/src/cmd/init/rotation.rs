@@ -53,6 +53,7 @@ pub fn begin(folder: &mut Folder, plan: &mut Plan, step: Step) -> Result<()> {
         return Ok(());
     }
     plan.rotation = Some(step);
+
     for name in AUTHORITIES {
         let current = format!("ca/{name}.pem");
         match step {
@@ -89,6 +90,7 @@ pub fn finish(folder: &mut Folder, plan: &mut Plan) -> Result<()> {
     let Some(step) = plan.rotation else { return Ok(()) };
     let members = plan.members.iter().map(|member| member.name.clone());
     let clients = plan.clients.iter().map(|name| format!("clients/{name}"));
+
     for dir in members.chain(clients).chain(["admin".to_owned()]) {
         for name in AUTHORITIES {
             let path = format!("{dir}/{name}.pem");
@@ -101,6 +103,7 @@ pub fn finish(folder: &mut Folder, plan: &mut Plan) -> Result<()> {
             folder.set(&path, trusted)?;
         }
     }
+
     if step == Step::Retire {
         plan.rotation = None;
         // Only the certificates since the step `issue` are left.
@@ -114,6 +117,7 @@ pub fn certificates(text: &str) -> impl Iterator<Item = &str> {
     text.split_inclusive(PEM_END).filter(|part| part.ends_with(PEM_END)).map(str::trim)
 }
 
+/// Returns `trusted` with the certificates of `others` that it lacks.
 fn with(mut trusted: String, others: &str) -> String {
     for certificate in certificates(others) {
         if !trusted.contains(certificate) {
@@ -123,8 +127,9 @@ fn with(mut trusted: String, others: &str) -> String {
     trusted
 }
 
-/// Compares keys, because a renewed CA has several certificates. CAs that `init` has not made stay.
+/// Returns `trusted` without the CAs in `old`. CAs that `init` has not made stay.
 fn without(trusted: &str, name: &str, old: &str) -> String {
+    // Keys are compared, because a renewed CA has several certificates.
     let old_keys: Vec<_> = certificates(old).filter_map(|old| pki::authority_key(name, old)).collect();
     let mut kept = String::new();
     for certificate in certificates(trusted) {

@@ -64,7 +64,7 @@ async fn report(client: &Client) -> Result<Answer> {
     Ok(Answer::Report(serde_json::from_str(&json)?, list.members))
 }
 
-/// Names the clients that are connected only to the members that `plan` has just removed, and the members that do not tell.
+/// Names the clients that are connected only to the members that `plan` has just removed, and those of them that give no report.
 pub fn stranded_clients(folder: &Folder, plan: &Plan, removed: &[String]) -> Result<Vec<String>> {
     let is_leaving = |member: &Member| removed.contains(&member.name);
     let asked = Vec::from_iter(
@@ -129,6 +129,7 @@ pub fn compare_members(folder: &Folder, plan: &Plan) -> Result<()> {
             Some(_) => {}
         }
     }
+
     for known in &plan.members {
         let url = known.url(PEER_PORT);
         if !running.iter().any(|member| member.name == known.name || member.peer_ur_ls.contains(&url)) {
@@ -138,11 +139,13 @@ pub fn compare_members(folder: &Folder, plan: &Plan) -> Result<()> {
             ));
         }
     }
+
     for (known, answer) in plan.members.iter().zip(ask(folder, &plan.members)?) {
         if matches!(answer, Answer::NoReport) {
             differences.push(format!("{} runs Go etcd or an earlier Balsa; upgrade it first", known.name));
         }
     }
+
     if differences.is_empty() {
         return Ok(());
     }

@@ -53,6 +53,7 @@ impl Settings {
             golang::yaml::decode(bytes).map_err(|error| format!("line {}: {}", error.line, error.reason))
         };
         let written = folder.read_bytes(FILE)?.map(decode).transpose().map_err(invalid)?;
+
         let applied_text = match &plan.applied_settings {
             Some(applied) => applied.clone(),
             None => common_settings(folder, plan, existing)?,
@@ -88,7 +89,7 @@ impl Settings {
             .collect()
     }
 
-    /// Returns the configuration of a new member. `generated` is that without the settings.
+    /// Returns the configuration of a new member. `generated` is its configuration without the settings.
     pub fn create(&self, generated: &str) -> std::result::Result<String, String> {
         let mut config = YamlFile::parse(generated)?;
         for key in self.current.keys() {
@@ -111,7 +112,7 @@ impl Settings {
         for key in changed {
             let own = config.get(key);
             let applied = self.applied.get(key);
-            let is_unedited = own == applied || applied.is_none() && own == generated.get(key);
+            let is_unedited = own == applied || (applied.is_none() && own == generated.get(key));
             if is_unedited {
                 config.copy(key, if self.current.get(key).is_some() { &self.current } else { &generated })?;
             }

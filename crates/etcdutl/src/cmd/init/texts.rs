@@ -50,7 +50,7 @@ fn membership_lines(plan: &Plan, member: &Member) -> String {
         return format!("{MEMBERS_FILE_LINES}{RESCUE_FILE_LINES}{state}");
     }
     // Members join one at a time, and each must list exactly those that the cluster has by then.
-    let earlier = plan.members.iter().take_while(|other| !other.joins || member.joins && other != &member);
+    let earlier = plan.members.iter().take_while(|other| !other.joins || (member.joins && other != &member));
     let cluster = Vec::from_iter(earlier.chain(member.joins.then_some(member)).map(peer_entry)).join(",");
     format!(
         "# These count only while the member has no data. It starts a cluster only if all listed members are empty, and the backup\n\
@@ -64,7 +64,8 @@ pub fn config_file(member: &Member) -> String {
 }
 
 pub fn config(plan: &Plan, member: &Member, has_root_password: bool) -> String {
-    let (name, token) = (&member.name, &plan.token);
+    let name = &member.name;
+    let token = &plan.token;
     let [client, peer] = [CLIENT_PORT, PEER_PORT].map(|port| member.url(port));
     let [mut listen_client, listen_peer] = [CLIENT_PORT, PEER_PORT].map(|port| member.listen_url(port));
     let mut metrics = "";
@@ -76,12 +77,14 @@ pub fn config(plan: &Plan, member: &Member, has_root_password: bool) -> String {
             listen_client += ",https://127.0.0.1:2379";
         }
     }
+
     let membership = membership_lines(plan, member);
     let authentication = if has_root_password {
         "\n# A new cluster enables authentication before it serves clients.\nroot-password-file: /etc/etcd/root.password\n"
     } else {
         ""
     };
+
     format!(
         r#"# Settings of this member. The keys are the flags of `etcd --help`. Apply changes with `systemctl restart etcd`.
 # Make them in the folder of `etcdutl init`: in settings.yml for all members, or in this file for one.
@@ -127,7 +130,9 @@ pub fn conversion_lines(config: &str) -> Result<String, &'static str> {
         return Err("it names another members-file; change that to /etc/etcd/members");
     }
     if !has_key(config, "rescue-file") {
-        lines += if lines.is_empty() { "\n" } else { "" };
+        if lines.is_empty() {
+            lines += "\n";
+        }
         lines += RESCUE_FILE_LINES;
     }
     Ok(lines)
@@ -147,10 +152,11 @@ fn has_key(config: &str, key: &str) -> bool {
         .any(|line| line.split(':').next().is_some_and(|name| name.trim_matches([' ', '"', '\'']) == key))
 }
 
-/// A member that has begun alone lists nobody to ask, so its settings must say when the cluster has grown.
+/// Returns the lines that keep the only first member from bootstrapping again after the cluster has grown. Its
+/// `initial-cluster` lists no other member that it could ask.
 pub fn missing_growth_lines(config: &str, plan: &Plan) -> &'static str {
-    let founders = plan.members.iter().filter(|member| !member.joins).count();
-    let has_grown = founders == 1 && plan.members.len() > 1;
+    let first_members = plan.members.iter().filter(|member| !member.joins).count();
+    let has_grown = first_members == 1 && plan.members.len() > 1;
     if has_grown && has_key(config, "auto-bootstrap") && !has_key(config, "initial-cluster-state") {
         "\n# The cluster has grown, so this member must not found it again after the loss of its disk.\n\
          initial-cluster-state: existing\n"
@@ -181,6 +187,7 @@ pub fn env(plan: &Plan, dir: &Path, user: &str) -> String {
     let [ca, cert, key, backup_key] =
         ["ca.pem", &format!("{user}.pem"), &format!("{user}.key"), "backup.key"]
             .map(|file| shell_word(dir.join(file)));
+
     let mut text = format!(
         "# Load this file into your shell with `.` or `source`. If you move the folder, change the paths.\n\
          export ETCDCTL_ENDPOINTS='{endpoints}'\nexport ETCDCTL_CACERT={ca}\nexport ETCDCTL_CERT={cert}\nexport ETCDCTL_KEY={key}\n"

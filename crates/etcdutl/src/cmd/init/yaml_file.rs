@@ -103,6 +103,7 @@ impl YamlFile {
         if self.get(key) == source.get(key) {
             return Ok(());
         }
+
         let mut lines = self.lines.clone();
         match (self.settings.get(key), source.settings.get(key)) {
             (Some(old), Some(new)) => {
@@ -116,10 +117,13 @@ impl YamlFile {
             (None, None) => {}
         }
 
-        // The lines of a key are not its own in JSON, in a map within braces, or with aliases.
+        // In JSON, in a map within braces, or with aliases, an edit of these lines can change other keys too.
         let has_only_that_change = |edited: &YamlFile| {
             let mut all = self.settings.keys().chain(edited.settings.keys()).chain([key]);
-            all.all(|other| edited.get(other) == if other == key { source } else { &*self }.get(other))
+            all.all(|other| {
+                let expected = if other == key { source.get(other) } else { self.get(other) };
+                edited.get(other) == expected
+            })
         };
         let edited = YamlFile::parse(&(lines.join("\n") + "\n")).ok().filter(has_only_that_change);
         *self = edited.ok_or(format!(
@@ -133,11 +137,13 @@ impl YamlFile {
         const INDENT: &str = "  ";
         let Some(section) = key.section else {
             lines.push(String::new());
-            return lines.extend(new(""));
+            lines.extend(new(""));
+            return;
         };
         let Some(heading) = self.sections.get(section) else {
             lines.extend([String::new(), format!("{section}:")]);
-            return lines.extend(new(INDENT));
+            lines.extend(new(INDENT));
+            return;
         };
 
         let siblings = self.settings.iter().filter(|(other, _)| other.section == key.section);

@@ -21,6 +21,9 @@ use super::{failure, others};
 
 /// The file in `rescue.tmp` with the members that must still be down when a run is resumed.
 const OTHERS: &str = "others.json";
+/// A process must have the database open in this many checks to count as waiting for it.
+const OPEN_CHECKS: u32 = 10;
+const OPEN_CHECK_INTERVAL: Duration = Duration::from_millis(37);
 
 /// The directories of a member, which no other rescue may change meanwhile.
 pub struct Exchange {
@@ -63,14 +66,17 @@ impl Exchange {
                 false => Ok(false),
             };
         }
+
         if flags.is_on("dry-run") {
             return Err(failure(
                 "an earlier run was interrupted; run the command without --dry-run to finish it",
             ));
         }
+
         self.refuse_returned_members(&flags.list("lost"))?;
         let database = self.unused_database()?;
         self.finish(database)?;
+
         if cli::Format::from_flags(flags)?.is_json()? {
             println!("{}", serde_json::json!({"finished_interrupted_run": true}));
         } else {
@@ -106,8 +112,10 @@ impl Exchange {
         if self.staging.exists() {
             fs::remove_dir_all(&self.staging)?;
         }
+
         let options = restore::Options { data_dir: self.staging.clone(), wal_dir: None, ..options };
         offline::cmd::restore::execute_quietly(&options, build)?;
+
         let mut others = members.list.clone();
         others.retain(|id, _| Some(*id) != own);
         let file = File::create(self.staging.join(OTHERS))?;
@@ -120,7 +128,7 @@ impl Exchange {
         self.finish(database)
     }
 
-    /// Describes the present database. Fails if a member has it open, because that would go on with the new log.
+    /// Describes the present database. Fails if a member has it open, because that member would continue with the new log.
     fn unused_database(&self) -> Result<Option<fs::Metadata>, Failure> {
         let database = restore::snap_dir(&self.dir).join("db").metadata().ok();
         match database.as_ref().and_then(waiting_process) {
@@ -140,6 +148,7 @@ impl Exchange {
                 self.dir.display()
             ))
         })?;
+
         // A resumed run may have found the new database in place.
         let new = restore::snap_dir(&self.dir).join("db").metadata()?;
         let old = old.filter(|old| (old.dev(), old.ino()) != (new.dev(), new.ino()));
@@ -161,7 +170,7 @@ impl Exchange {
         Ok(())
     }
 
-    /// Each step can be repeated.
+    /// Moves the old files to `kept`, and the new ones to their place. Each step can be repeated after a crash.
     fn move_files(&self) -> io::Result<()> {
         let owner = self.dir.join("member").metadata()?;
         let places = [
@@ -169,6 +178,7 @@ impl Exchange {
             (restore::snap_dir(&self.dir), "member/snap"),
             (self.wal_dir.clone(), "member/wal"),
         ];
+
         let old = self.staging.join("old");
         if old.exists() {
             for (place, name) in &places {
@@ -216,7 +226,7 @@ fn create_dir(dir: &Path) -> io::Result<()> {
 }
 
 /// Lists the files of a member. A supervisor may start it meanwhile, and both Balsa and Go etcd then create and remove a
-/// probe in each directory before they look at the fence.
+/// test file in each directory before they look at the fence.
 fn files_in(dir: &Path) -> io::Result<Vec<String>> {
     let names = if dir.try_exists()? { OsDisk.list(dir)? } else { Vec::new() };
     Ok(names.into_iter().filter(|name| !name.starts_with(".touch") && dir.join(name).is_file()).collect())
@@ -246,12 +256,13 @@ fn waiting_process(file: &fs::Metadata) -> Option<u32> {
         });
         databases.flat_map(fs::metadata).any(|open| (open.dev(), open.ino()) == (file.dev(), file.ino()))
     };
+
     let pids = OsDisk.list("/proc".as_ref()).ok()?.into_iter().flat_map(|name| name.parse());
     // `/proc` may belong to another namespace than this process.
     let own: u32 = fs::read_link("/proc/self").ok()?.to_str()?.parse().ok()?;
     pids.filter(|pid| *pid != own).filter(has_open).find(|pid| {
-        (0..10).all(|_| {
-            std::thread::sleep(Duration::from_millis(37));
+        (0..OPEN_CHECKS).all(|_| {
+            std::thread::sleep(OPEN_CHECK_INTERVAL);
             has_open(pid)
         })
     })

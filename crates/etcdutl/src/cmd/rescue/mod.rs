@@ -16,6 +16,7 @@ use terminal::progress;
 
 /// A supervised member that cannot start holds its database only for a moment.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
+const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Returns the argument, or else the data directory of `--config-file`.
 fn source(args: &[bytes::Bytes], settings: &offline::settings::MemberSettings) -> Option<PathBuf> {
@@ -51,7 +52,10 @@ fn open(path: &Path, wal_dir: &str) -> Result<(Input, Option<File>), Failure> {
         Err(error) => {
             return Err(failure(format!("{}: {error}; check the path and your permissions", path.display())));
         }
-        Ok(found) if found.is_file() => (input.database, input.wal_dir) = (path.into(), None),
+        Ok(found) if found.is_file() => {
+            input.database = path.into();
+            input.wal_dir = None;
+        }
         Ok(_) => {
             let advice = |error| {
                 failure(format!(
@@ -63,6 +67,7 @@ fn open(path: &Path, wal_dir: &str) -> Result<(Input, Option<File>), Failure> {
             warn_of_contested_entry(path);
         }
     }
+
     if !wal_dir.is_empty() {
         input.wal_dir = Some(wal_dir.into());
     }
@@ -70,13 +75,14 @@ fn open(path: &Path, wal_dir: &str) -> Result<(Input, Option<File>), Failure> {
         let bar = if bytes == 0 { progress::spinner(what) } else { progress::bytes(what, bytes) };
         Box::new(move |done| bar.add(done))
     };
+
     let lock = File::open(&input.database).ok();
     let start = Instant::now();
     while let Some(Err(TryLockError::WouldBlock)) = lock.as_ref().map(File::try_lock) {
         if start.elapsed() > LOCK_TIMEOUT {
             return Err(failure(format!("{} is in use; stop the member first", input.database.display())));
         }
-        std::thread::sleep(Duration::from_millis(20));
+        std::thread::sleep(LOCK_RETRY_INTERVAL);
     }
     Ok((input, lock))
 }

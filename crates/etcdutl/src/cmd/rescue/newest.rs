@@ -125,7 +125,8 @@ impl Newest {
         db: &Path,
         check: impl FnOnce(&store::Store) -> salvage::Result<T>,
     ) -> salvage::Result<T> {
-        let (archive, scratch) = (self.backup.archive(), work::scratch(db.into()));
+        let archive = self.backup.archive();
+        let scratch = work::scratch(db.into());
         let replay = Replay::to(archive, &self.span, Target::Latest, &scratch, &mut work::progress())?;
         let checked = check(replay.store())?;
         replay.finish()?;
@@ -170,7 +171,7 @@ fn open(flags: &Flags) -> Result<Option<Backup>, Failure> {
 }
 
 fn unreadable(error: &Error) -> Failure {
-    // A backup that only refuses this user is there, and must not be given up.
+    // If access is denied, the backup exists, so the error must not suggest going on without it.
     let advice =
         if matches!(error, Error::Denied(_)) { "" } else { ". To go on without it, add --backup-url=" };
     failure(format!("the backup may be newer, but cannot be read: {error}{advice}"))

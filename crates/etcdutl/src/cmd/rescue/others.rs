@@ -27,7 +27,7 @@ pub fn describe(member: &Member) -> String {
     format!("{} ({:x}, {})", member.name, member.id, member.peer_urls.join(",")).escape_debug().to_string()
 }
 
-/// Any connection counts as a sign of life, because a request would need the certificates of a peer.
+/// Returns whether a peer URL accepts a connection. Nothing is sent, because a request would need the certificates of a peer.
 fn is_listening(member: &Member) -> Result<bool, String> {
     for url in &member.peer_urls {
         let url = golang::Url::parse(url)?;
@@ -71,6 +71,7 @@ pub fn refuse_living_quorum(
     let _progress = terminal::progress::spinner("calling the other members");
     let lost = lost.iter().map(|given| find_id(members, given)).collect::<Result<Vec<_>, _>>()?;
     let is_lost = |member: &Member| lost.contains(&Some(member.id));
+
     let mut living = Vec::new();
     // etcd 3.5 can store voters as learners, so all members count.
     for other in members.list.values().filter(|other| Some(other.id) != own && !is_lost(other)) {
@@ -84,12 +85,17 @@ pub fn refuse_living_quorum(
                 error.escape_debug(),
             ))
         };
-        living.extend(is_listening(other).map_err(unknown)?.then(|| describe(other)));
+        if is_listening(other).map_err(unknown)? {
+            living.push(describe(other));
+        }
     }
+
     if living.is_empty() {
         return Ok(());
     }
-    let advice = match 2 * (living.len() + 1) > members.list.len() {
+
+    let is_quorum = 2 * (living.len() + 1) > members.list.len();
+    let advice = match is_quorum {
         true => {
             "They are a quorum with this member, so start it if it is intact, and run 'etcdctl diagnostic'"
         }
@@ -101,11 +107,12 @@ pub fn refuse_living_quorum(
     )))
 }
 
-/// Asks the operator what no call can tell, and then calls the others again.
+/// Asks the operator whether the other members are lost, and then checks again that they are down.
 pub fn confirm_loss(members: &store::Members, own: Option<u64>, lost: &[String]) -> Result<(), Failure> {
     cli::output::check()?;
     eprint!("Are the others lost for good, and not merely unreachable? [y/N] ");
-    if !["y", "yes"].contains(&&*terminal::prompt::word().unwrap_or_default().0.to_lowercase()) {
+    let answer = terminal::prompt::word().unwrap_or_default().0.to_lowercase();
+    if answer != "y" && answer != "yes" {
         return Err(failure("nothing was changed; answer y, or add --yes"));
     }
     refuse_living_quorum(members, own, lost)

@@ -53,10 +53,12 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     if flags.text("write-out") != "simple" {
         return Err(Failure::args("recover only prints text; leave out -w"));
     }
+
     let exchange = Exchange::open(&dir, flags.text("wal-dir"))?;
     if exchange.resume(flags)? {
         return Ok(());
     }
+
     let (input, _lock) = super::open(&dir, flags.text("wal-dir"))?;
     let evidence = Evidence::read(input).map_err(failure)?;
     for finding in evidence.check_intact().map_err(failure)? {
@@ -68,24 +70,34 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
             "this member is already the only voter; start it, or run 'etcdutl salvage' if it does not start",
         ));
     }
+
     let backup = Newest::find(flags, &evidence)?;
-    backup.iter().for_each(|backup| println!("The backup ends with {}.", backup.end()));
+    if let Some(backup) = &backup {
+        println!("The backup ends with {}.", backup.end());
+    }
     let newer = backup.filter(Newest::replaces_member);
     let relation = newer.as_ref().map_or(Relation::Older, |backup| backup.relation);
     let bump = REVISION_BUMP + newer.as_ref().map_or(0, |backup| backup.revisions_behind(&evidence));
     print_plan(&survivor, relation, bump, &exchange.kept);
-    let (own, members, lost) = (Some(survivor.member.id), survivor.members.clone(), flags.list("lost"));
+
+    let own = Some(survivor.member.id);
+    let members = survivor.members.clone();
+    let lost = flags.list("lost");
     refuse_living_quorum(&members, own, &lost)?;
-    newer.iter().try_for_each(|backup| backup.refuse_growth(flags))?;
+    if let Some(backup) = &newer {
+        backup.refuse_growth(flags)?;
+    }
     if flags.is_on("dry-run") {
         return Ok(());
     }
-    // Where nobody can answer, a backup that the others have written and then left can speak for them.
-    let is_vouched =
+
+    // Without a terminal, a newer backup that has stopped growing counts as evidence that the other members are down.
+    let trusts_backup =
         flags.is_on("trust-backup") && relation == Relation::Newer && !std::io::stdin().is_terminal();
-    if !flags.is_on("yes") && !is_vouched {
+    if !flags.is_on("yes") && !trusts_backup {
         others::confirm_loss(&members, own, &lost)?;
     }
+
     let build = |db: &Path| -> salvage::Result<()> {
         let Some(backup) = &newer else { return evidence.apply_tail(db).map(drop) };
         backup.write(db, |store| others::refuse_later_members(store.members(), &members, own, &lost))
@@ -93,7 +105,12 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     exchange.run(options(survivor, &dir, bump), &members, own, &mut |db: &Path, _: &mut u64| {
         build(db).map(|()| String::new()).map_err(|error| error.to_string())
     })?;
-    let kept = &exchange.kept;
+
+    print_next_steps(flags, &dir, &exchange.kept);
+    Ok(())
+}
+
+fn print_next_steps(flags: &Flags, dir: &Path, kept: &Path) {
     println!(
         "\nDone. Keep the old members off, because a majority of them could take writes without this one.\n\
          Keep their files too: 'etcdutl salvage --dry-run' shows whether even damaged ones have later writes.\n\
@@ -112,7 +129,6 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
             flags.text("wal-dir")
         );
     }
-    Ok(())
 }
 
 fn print_plan(survivor: &Survivor, backup: Relation, bump: u64, kept: &Path) {
@@ -121,9 +137,10 @@ fn print_plan(survivor: &Survivor, backup: Relation, bump: u64, kept: &Path) {
         "The log of {} ends with term {term}, index {index}. The plan for cluster {cluster_id:x}:",
         describe(member)
     );
-    others(survivor).for_each(|other| {
-        println!("  Remove {}. If it returns, it exits as soon as it reaches this member.", describe(other))
-    });
+
+    for other in others(survivor) {
+        println!("  Remove {}. If it returns, it exits as soon as it reaches this member.", describe(other));
+    }
     match backup {
         Relation::Newer => {
             println!("  Take the data of the backup, which is newer. Writes after it are lost.")
@@ -135,6 +152,7 @@ fn print_plan(survivor: &Survivor, backup: Relation, bump: u64, kept: &Path) {
             "  Keep all entries, including the last {tail}, which are not known to be committed. Writes that only the others have are lost."
         ),
     }
+
     println!(
         "  Raise the revision ({revision} in the database) by {bump} and compact the history, so that clients read everything again."
     );

@@ -59,13 +59,16 @@ pub static COMMAND: Command = Command {
 };
 
 fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
-    let (settings, mut flags) = (MemberSettings::read(flags)?, flags.clone());
+    let settings = MemberSettings::read(flags)?;
+    let mut flags = flags.clone();
     settings.fill(&mut flags, "old-wal-dir", "wal-dir")?;
     settings.fill_backup(&mut flags)?;
     let flags = &flags;
+
     let Some(old) = super::source(args, &settings) else {
         return Err(Failure::args("salvage requires the damaged data directory or snapshot"));
     };
+
     let is_json = wants_json(flags)?;
     let is_in_place = is_in_place(flags, args)?;
     let exchange = is_in_place.then(|| Exchange::open(&old, flags.text("old-wal-dir"))).transpose()?;
@@ -74,24 +77,31 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     {
         return Ok(());
     }
-    let ((mut input, _lock), mut options) =
-        (super::open(&old, flags.text("old-wal-dir"))?, options(old.clone(), flags, &settings)?);
+
+    let (mut input, _lock) = super::open(&old, flags.text("old-wal-dir"))?;
+    let mut options = options(old.clone(), flags, &settings)?;
     check_options(flags, &options, is_in_place)?;
     input.snapshot = flags.changed("snapshot").then(|| flags.text("snapshot").into());
     input.drops_lost_auth = flags.is_on("without-auth");
+
     let evidence = Evidence::read_any(input.clone()).map_err(failure)?;
     let backup = Newest::find(flags, &evidence)?;
-    backup.iter().for_each(|backup| eprintln!("The backup ends with {}.", backup.end()));
+    if let Some(backup) = &backup {
+        eprintln!("The backup ends with {}.", backup.end());
+    }
     let copies = Copies { input, evidence: &evidence, backup: backup.as_ref() };
     if copies.newer_backup().is_none() {
         evidence.check_has_data().map_err(failure)?;
     }
+
     if flags.is_on("dry-run") {
         return dry_run(&copies, &old, is_json);
     }
 
     choose_identity(&evidence, flags, settings.get("name"), is_in_place, &mut options)?;
-    let (members, own, lost) = (evidence.members(), evidence.member().map(|own| own.id), flags.list("lost"));
+    let members = evidence.members();
+    let own = evidence.member().map(|own| own.id);
+    let lost = flags.list("lost");
     let is_guarded = is_in_place || options.identity.is_some();
     if is_guarded {
         guard_against_running_members(flags, &copies, is_in_place)?;
@@ -100,12 +110,14 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
         true => others::refuse_later_members(later, &members, own, &lost),
         false => Ok(()),
     };
+
     if options.identity.is_none() && members.list.len() > 1 && evidence.cluster_id().is_none() {
         eprintln!(
             "Warning: without the log, the other members cannot be removed. Keep them off, because a majority of them \
              would go on as a second cluster."
         );
     }
+
     let mut build = |db: &Path, bump: &mut u64| {
         let report = copies.salvage(db, check_members).map_err(|error| error.to_string())?;
         print(&report, is_json);
@@ -118,6 +130,7 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
         }
         Ok("a salvage".into())
     };
+
     if let Some(exchange) = exchange {
         exchange.run(options, &members, own, &mut build)?;
         eprintln!(
@@ -126,9 +139,12 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
         );
         return Ok(());
     }
+
     execute_quietly(&options, &mut build)?;
     if let Ok(owner) = old.join("member").metadata() {
-        options.wal_dir.iter().chain([&options.data_dir]).try_for_each(|dir| inherit_owner(dir, &owner))?;
+        for dir in options.wal_dir.iter().chain([&options.data_dir]) {
+            inherit_owner(dir, &owner)?;
+        }
     }
     print_next_steps(&options)
 }
@@ -141,14 +157,15 @@ fn is_in_place(flags: &Flags, args: &[Bytes]) -> Result<bool, Failure> {
             "--in-place creates no directory; leave out --data-dir and --wal-dir, and name the log with --old-wal-dir",
         ));
     }
-    Ok(flags.is_on("in-place") || args.is_empty() && !has_target)
+    Ok(flags.is_on("in-place") || (args.is_empty() && !has_target))
 }
 
 fn check_options(flags: &Flags, options: &restore::Options, is_in_place: bool) -> Result<(), Failure> {
     if flags.is_on("mark-compacted") && options.revision_bump == 0 {
         return Err(Failure::args("--mark-compacted needs --bump-revision"));
     }
-    if flags.changed("old-wal-dir") && options.wal_dir.is_none() && !is_in_place && !flags.is_on("dry-run") {
+    let lacks_new_wal_dir = flags.changed("old-wal-dir") && options.wal_dir.is_none();
+    if lacks_new_wal_dir && !is_in_place && !flags.is_on("dry-run") {
         return Err(Failure::args(
             "the member must not start with its old log; add --wal-dir with a new directory",
         ));
@@ -167,7 +184,7 @@ fn dry_run(copies: &Copies<'_>, old: &Path, is_json: bool) -> Result<(), Failure
     Ok(())
 }
 
-/// A result that keeps the identity of its member becomes a second cluster if the others still run.
+/// Guards against split brain: the result keeps the identity of its member, and the other members may still run.
 fn guard_against_running_members(
     flags: &Flags,
     copies: &Copies<'_>,
@@ -180,8 +197,8 @@ fn guard_against_running_members(
     if members.list.len() > 1 {
         // A script has to answer with --accept-loss, which such a result always needs.
         eprintln!("If the other members are merely unreachable, the result becomes a second cluster.");
-        if is_in_place && flags.is_on("accept-loss") && !flags.is_on("yes") && std::io::stdin().is_terminal()
-        {
+        let needs_confirmation = is_in_place && flags.is_on("accept-loss") && !flags.is_on("yes");
+        if needs_confirmation && std::io::stdin().is_terminal() {
             others::confirm_loss(&members, copies.evidence.member().map(|own| own.id), &flags.list("lost"))?;
         }
     }
@@ -189,7 +206,8 @@ fn guard_against_running_members(
 }
 
 fn print_next_steps(options: &restore::Options) -> Result<(), Failure> {
-    let (member, dir) = (options.local_member()?, options.data_dir.display());
+    let member = options.local_member()?;
+    let dir = options.data_dir.display();
     let identity = format!("{} at {}", member.name, member.peer_urls.join(","));
     eprintln!(
         "Created {dir} for the member {}. Move it to the place of the old directory, and start the member. For another name or URL, give the flags of a restore.",
@@ -254,9 +272,9 @@ impl Copies<'_> {
         };
         if let Some(error) = &error {
             // An outage must not cost keys that a dry run has promised.
-            let may_pass =
+            let is_outage =
                 error.downcast_ref::<backup::Error>().is_some_and(|error| !error.is_of_one_object());
-            if may_pass {
+            if is_outage {
                 return Err(format!(
                     "the backup cannot be used: {error}. To go on without it, add --backup-url="
                 )
@@ -290,7 +308,7 @@ impl Copies<'_> {
     }
 }
 
-/// Gives the result the identity of the old member, unless the flags name another. Fails if it could become a second cluster.
+/// Gives the result the identity of the old member, unless the flags name another. Fails if that risks split brain.
 fn choose_identity(
     evidence: &Evidence,
     flags: &Flags,
@@ -298,7 +316,8 @@ fn choose_identity(
     is_in_place: bool,
     options: &mut restore::Options,
 ) -> Result<(), Failure> {
-    let (members, lost) = (evidence.members(), flags.list("lost"));
+    let members = evidence.members();
+    let lost = flags.list("lost");
     let is_named = flags.changed("initial-cluster") || flags.changed("initial-advertise-peer-urls");
     let own = evidence
         .member()
@@ -308,14 +327,15 @@ fn choose_identity(
         own.filter(|member| !is_named && !member.name.is_empty() && !member.peer_urls.is_empty())
         && let Ok(urls) = member.peer_urls.iter().map(|url| golang::Url::parse(url)).collect()
     {
-        (options.members, options.name) = ([(member.name.clone(), urls)].into(), member.name);
+        options.members = [(member.name.clone(), urls)].into();
+        options.name = member.name;
     }
 
-    // A snapshot, or a copy with a new address, is no concern of the old members.
+    // The old members need not be down for a snapshot, or for a copy that gets a new address.
     let local = options.local_member()?;
     let has_old_address = members.list.values().any(|member| member.peer_urls == local.peer_urls);
     let is_of_member = options.snapshot.is_dir() || options.snapshot.ends_with("snap/db");
-    if is_in_place || has_old_address || is_of_member && !is_named {
+    if is_in_place || has_old_address || (is_of_member && !is_named) {
         if members.list.is_empty() && !evidence.is_only_voter() && lost.is_empty() {
             return Err(failure(
                 "the files do not tell whether there are other members; if none runs, add --lost=all",
@@ -330,13 +350,14 @@ fn choose_identity(
     }
 
     // The old members know this address, and might take the result for their own cluster.
-    if let Ok(survivor) = evidence.survivor()
-        && (survivor.members.list.len() > 1 || !survivor.members.removed.is_empty())
-        && options.members.len() == 1
-        && survivor.member.peer_urls == local.peer_urls
-        && (!flags.changed("initial-cluster-token") || local.id == survivor.member.id)
-    {
-        options.identity = Some(others::exclude(survivor));
+    if let Ok(survivor) = evidence.survivor() {
+        let had_other_members = survivor.members.list.len() > 1 || !survivor.members.removed.is_empty();
+        let is_alone_at_old_address =
+            options.members.len() == 1 && survivor.member.peer_urls == local.peer_urls;
+        let has_other_token = flags.changed("initial-cluster-token") && local.id != survivor.member.id;
+        if had_other_members && is_alone_at_old_address && !has_other_token {
+            options.identity = Some(others::exclude(survivor));
+        }
     }
     Ok(())
 }
@@ -360,14 +381,32 @@ fn print(report: &Report, is_json: bool) {
         findings,
         is_pieced_together,
     } = report;
+
     if is_json {
-        let row = |(key, finding): (&Bytes, &Finding)| json!({"key": BASE64_STANDARD.encode(key), "key_text": String::from_utf8_lossy(key), "object": object(key), "finding": finding});
+        let row = |(key, finding): (&Bytes, &Finding)| {
+            json!({
+                "key": BASE64_STANDARD.encode(key),
+                "key_text": String::from_utf8_lossy(key),
+                "object": object(key),
+                "finding": finding,
+            })
+        };
         let page = json!({
-            "verdict": verdict, "keys": keys, "unchecked_values": unchecked_values, "revision": revision, "index": index,
-            "pieced_together": is_pieced_together, "term": term, "last_revision": last_revision, "doubts": doubts, "findings": Vec::from_iter(findings.iter().map(row)),
+            "verdict": verdict,
+            "keys": keys,
+            "unchecked_values": unchecked_values,
+            "revision": revision,
+            "index": index,
+            "pieced_together": is_pieced_together,
+            "term": term,
+            "last_revision": last_revision,
+            "doubts": doubts,
+            "findings": Vec::from_iter(findings.iter().map(row)),
         });
-        return println!("{}", kubernetes::printable_line(page.to_string().as_bytes()));
+        println!("{}", kubernetes::printable_line(page.to_string().as_bytes()));
+        return;
     }
+
     let state = format!("{keys} keys at revision {revision}, with all writes up to entry {index}");
     match verdict {
         Verdict::Exact => println!(
@@ -388,8 +427,11 @@ fn print(report: &Report, is_json: bool) {
             "Older keys may be missing, whatever the index. If another member is intact, add a copy of its member/snap/db as --snapshot."
         );
     }
+
     let mut by_finding: BTreeMap<Finding, Vec<&Bytes>> = BTreeMap::new();
-    findings.iter().for_each(|(key, finding)| by_finding.entry(*finding).or_default().push(key));
+    for (key, finding) in findings {
+        by_finding.entry(*finding).or_default().push(key);
+    }
     for (finding, keys) in by_finding {
         println!("Keys: {} ({}):", keys.len(), finding.explanation());
         print_list(keys.into_iter().map(|key| {
