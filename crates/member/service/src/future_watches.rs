@@ -20,7 +20,8 @@ fn is_recent(time_s: u64) -> bool {
     engine::unix_seconds().abs_diff(time_s) < CANCEL_PERIOD_S
 }
 
-/// Returns whether a new watcher from `start_revision` must be canceled. Waits for the proof while there is no leader.
+/// Returns whether a new watcher from `start_revision` must be canceled. Only a linearizable read proves that the watcher is
+/// ahead of the cluster, so this function waits while there is no leader.
 pub async fn must_cancel(engine: &Engine, start_revision: i64) -> bool {
     let is_ahead = || start_revision > engine.store().revision() + 1;
     while is_ahead() && engine.peers().rewound_s().is_some_and(is_recent) {
@@ -33,12 +34,13 @@ pub async fn must_cancel(engine: &Engine, start_revision: i64) -> bool {
     false
 }
 
-/// Stores the time at which the period has begun, so that a restart neither ends nor extends it.
+/// Stores the time at which the period of cancellation has begun, so that a restart neither ends nor extends the period.
 async fn store_rewind(engine: &Engine) {
     let stored = engine.database().data_status().log_status.rewound_s;
     if stored == Some(LogStatus::JUST_REWOUND) && !engine.leadership().has_leader() {
         return;
     }
+
     let known = engine.peers().rewound_s().filter(|time_s| is_recent(*time_s));
     if known != stored {
         let database = engine.database().clone();
@@ -59,12 +61,13 @@ impl FutureWatches {
         self.count.load(Relaxed)
     }
 
-    /// Never returns.
+    /// Counts the streams that are ahead of the cluster at regular intervals, and warns about them. Never returns.
     pub async fn run(&self, engine: &Engine) {
         let mut warned: Option<Instant> = None;
         loop {
             tokio::time::sleep(INTERVAL).await;
             store_rewind(engine).await;
+
             let hub = engine.hub().clone();
             let mut ahead = engine.background().run(move || hub.future_starts()).await.unwrap_or_default();
             ahead.retain(|start| *start > engine.store().revision() + 1);
@@ -73,6 +76,7 @@ impl FutureWatches {
             if !ahead.is_empty() && engine.linearize().await.is_err() {
                 continue;
             }
+
             let revision = engine.store().revision();
             ahead.retain(|start| *start > revision + 1);
             self.count.store(ahead.len(), Relaxed);

@@ -21,7 +21,8 @@ use crate::member::Member;
 /// Maximum wait for the raft thread. After it, the page lacks the values that only that thread knows.
 const RAFT_STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Returns the page for the tools, with what the member knows against itself. It tries no read, since the tools do that.
+/// Returns the page for the tools, with the problems that the member already knows of. It does not try a read, because the
+/// tools do that themselves.
 pub async fn page_for_tools(member: &Member) -> String {
     let damage = check_data(member).err().map(|reason| format!("DAMAGED: {reason}"));
     let reason = damage
@@ -54,6 +55,7 @@ pub async fn page(member: &Member, reason: Option<&str>) -> String {
         Role::PreCandidate | Role::Candidate => "candidate",
         Role::Leader => "leader",
     };
+
     let mut fields = vec![
         health_field("health", if reason.is_none() { "true" } else { "false" }),
         health_field("reason", reason.unwrap_or_default()),
@@ -67,16 +69,19 @@ pub async fn page(member: &Member, reason: Option<&str>) -> String {
         health_field("database", database_size(member)),
     ];
     fields.extend(member.features.iter().filter_map(|feature| feature.health()));
+
     let stats = member.stats();
     let [wal, database] = [&stats.wal_syncs, &stats.backend_commits].map(sync_latency);
     let certificates: Vec<_> = stats.certificates.lock().iter().cloned().map(certificate).collect();
     fields
         .extend([health_field("syncs", Syncs { wal, database }), health_field("certificates", certificates)]);
+
     let [clients, peers] =
         [&stats.refusals.client_handshakes, &stats.refusals.peer_handshakes].map(failed_handshakes);
     if !clients.is_empty() || !peers.is_empty() {
         fields.push(health_field("failed_handshakes", usage::health::Handshakes { clients, peers }));
     }
+
     let flags = Flags {
         peer_urls_differ: engine::task::flags::has_other_peer_urls(member),
         update_peer_urls: member.config().update_peer_urls,
@@ -86,12 +91,15 @@ pub async fn page(member: &Member, reason: Option<&str>) -> String {
     if flags.peer_urls_differ || flags.update_peer_urls || flags.force_is_ignored {
         fields.push(health_field("flags", flags));
     }
+
     if member.config().has_root_password() && !member.store().auth().enabled {
         fields.push(health_field("root_password_unused", true));
     }
-    if let count @ 1.. = member.future_watches.count() {
-        fields.push(health_field("watch_streams_ahead", count));
+    let streams_ahead = member.future_watches.count();
+    if streams_ahead > 0 {
+        fields.push(health_field("watch_streams_ahead", streams_ahead));
     }
+
     let text = format!("{{\n{}\n}}", fields.join(",\n"));
     // Without a space after the names, scripts that search for `"health":"true"` work as with the plain answer.
     text.lines().map(|line| line.replacen("\": ", "\":", 1) + "\n").collect()
@@ -166,8 +174,8 @@ fn alarms(member: &Member) -> Vec<Alarm> {
 }
 
 fn database_size(member: &Member) -> Database {
-    let ((size_bytes, in_use_bytes), quota_bytes) =
-        (member.store().reported_sizes(), member.store().quota_bytes());
+    let (size_bytes, in_use_bytes) = member.store().reported_sizes();
+    let quota_bytes = member.store().quota_bytes();
     let percent_of = |quota| (size_bytes as f64 / quota as f64 * 1000.0).floor() / 10.0;
     Database { size_bytes, in_use_bytes, quota_bytes, quota_used_percent: quota_bytes.map(percent_of) }
 }

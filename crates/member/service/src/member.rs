@@ -22,14 +22,14 @@ use crate::traffic::Traffic;
 /// Maximum number of snapshots that are sent to clients concurrently.
 const SNAPSHOTS_MAX: usize = 64;
 
-/// A member as its handlers see it: the [`Engine`], and what only they need.
+/// The [`Engine`] of a member, and the state that only its request handlers need.
 pub struct Member {
     engine: Arc<Engine>,
     pub(crate) tokens: Arc<Tokens>,
     pub(crate) passwords: Passwords,
     pub(crate) audit: Option<AuditLog>,
     pub(crate) tracer: Option<Arc<Tracer>>,
-    /// They add routes for peers, metrics, and fields of the health page.
+    /// The features add routes for peers, metrics, and fields of the health page.
     pub(crate) features: Vec<Arc<dyn Feature>>,
     /// Snapshots that are being sent to clients.
     pub(crate) snapshots: Arc<Transfers>,
@@ -105,8 +105,12 @@ impl Member {
 
     /// Writes the last audit records and spans.
     pub fn close(&self) {
-        self.audit.iter().for_each(|audit| audit.close());
-        self.tracer.iter().for_each(|tracer| tracer.close());
+        if let Some(audit) = &self.audit {
+            audit.close();
+        }
+        if let Some(tracer) = &self.tracer {
+            tracer.close();
+        }
     }
 
     /// Returns the user whom the token or the client certificate authenticates. Returns the default value if auth is
@@ -120,15 +124,18 @@ impl Member {
         if !self.store().is_auth_enabled() {
             return Ok(AuthInfo::default());
         }
+
         let Some(token) = token() else {
             let certificate = certificate.filter(|_| self.config().client_tls.client_cert_auth);
             let Some(certificate) = certificate else { return Ok(AuthInfo::default()) };
-            let (auth, user) = (self.store().auth(), certificate.common_name.clone());
+            let auth = self.store().auth();
+            let user = certificate.common_name.clone();
             if !auth.users.contains_key(&user) {
                 logging::error!("cannot find a user for permission check", "user-name" = &user);
             }
             return Ok(AuthInfo { user, revision: auth.revision | store::auth::NEVER_OLD });
         };
+
         let token = token.strip_prefix("Bearer ").unwrap_or(token);
         let revision = || self.store().auth().revision;
         let caught_up = async { Box::pin(self.linearize()).await.is_ok() };
@@ -165,8 +172,9 @@ pub struct GatewayLimits {
 impl GatewayLimits {
     /// Permits `streams_max` concurrent calls.
     pub fn new(streams_max: u32, waiting_bytes: usize) -> GatewayLimits {
-        let [streams, waiting_kib] =
-            [streams_max as usize, waiting_bytes / 1024].map(Semaphore::new).map(Arc::new);
-        GatewayLimits { streams, waiting_kib }
+        GatewayLimits {
+            streams: Arc::new(Semaphore::new(streams_max as usize)),
+            waiting_kib: Arc::new(Semaphore::new(waiting_bytes / 1024)),
+        }
     }
 }

@@ -29,6 +29,14 @@ engine::define_metrics! {
 const QUEUES: usize = 32;
 /// The memory that a waiting write counts at least.
 const WAITING_BYTES_MIN: usize = 4 << 10;
+/// The database has room for a write if it stays below this share of its quota.
+const ROOM_PERCENT: u64 = 85;
+/// Factor on the size of a write when its room is checked. It allows for other members that admit writes at the same time.
+const ROOM_FACTOR: u64 = 4;
+/// A report of the space in use is reused for this many times as long as it took to compute.
+const REUSE_FACTOR: u32 = 50;
+/// Maximum wait for a report of the space in use.
+const SPACE_USE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub struct Quotas {
     queues: [Mutex<()>; QUEUES],
@@ -53,9 +61,13 @@ impl Drop for Permit<'_> {
 
 impl Quotas {
     pub fn new(config: &settings::Config) -> Quotas {
-        let (queues, in_flight, released, metrics) = Default::default();
-        let waiting_bytes = Semaphore::new(engine::resources::Budgets::new(config).proposals / 2);
-        Quotas { queues, waiting_bytes, in_flight, released, metrics }
+        Quotas {
+            queues: Default::default(),
+            waiting_bytes: Semaphore::new(engine::resources::Budgets::new(config).proposals / 2),
+            in_flight: InFlight::default(),
+            released: Notify::new(),
+            metrics: Metrics::default(),
+        }
     }
 
     /// Admits or refuses a write. Near a limit, it first waits for earlier writes to the same prefix, in the queue of the
@@ -67,16 +79,21 @@ impl Quotas {
         write: &impl Write,
         mut before_wait: impl FnMut() -> usage::Flow,
     ) -> Result<Option<Permit<'_>>, Status> {
-        let (store, mut puts) = (engine.store(), Vec::new());
+        let store = engine.store();
+        let mut puts = Vec::new();
         write.puts(&mut puts);
         // Puts of the same key are in different branches, so only the largest counts.
         puts.sort_by_key(|&put| (&put.key, put.ignore_value, Reverse(put.value.len())));
         puts.dedup_by(|a, b| a.key == b.key && a.ignore_value == b.ignore_value);
-        // The factor leaves room for the same decision of other members.
+
         let has_room = |bytes| {
-            store.quota_bytes().is_none_or(|quota| store.reported_sizes().1 + 4 * bytes < quota / 100 * 85)
+            store.quota_bytes().is_none_or(|quota| {
+                let (_, in_use_bytes) = store.reported_sizes();
+                in_use_bytes + ROOM_FACTOR * bytes < quota / 100 * ROOM_PERCENT
+            })
         };
-        let (deadline, mut place) = (Instant::now() + engine.request_timeout(), None);
+        let deadline = Instant::now() + engine.request_timeout();
+        let mut place = None;
         loop {
             let released = self.released.notified();
             match self.in_flight.decide(store.kv(), &puts, has_room) {
@@ -85,7 +102,8 @@ impl Quotas {
                     return Ok(Some(Permit { reservation: Some(reservation), released: &self.released }));
                 }
                 Decision::Wait if place.is_none() => {
-                    let (flow, bytes) = (before_wait(), write.encoded_len().max(WAITING_BYTES_MIN) as u32);
+                    let flow = before_wait();
+                    let bytes = write.encoded_len().max(WAITING_BYTES_MIN) as u32;
                     let memory = self
                         .waiting_bytes
                         .try_acquire_many(bytes)
@@ -137,7 +155,8 @@ fn refusal(full: &QuotaUse) -> Status {
     Status::new(Code::ResourceExhausted, text)
 }
 
-/// What fills the database, and until when that is reused. Tools ask every second, and an answer visits all keys.
+/// The latest report of what fills the database, and until when it is reused. Tools ask every second, and computing a report
+/// visits all keys.
 #[derive(Default)]
 pub struct RecentSpaceUse(Arc<Mutex<Option<(Instant, usage::SpaceUse)>>>);
 
@@ -150,14 +169,17 @@ impl RecentSpaceUse {
         if engine.store().size_bytes() < engine.store().quota_bytes()? / 100 * usage::NEAR_QUOTA_PERCENT {
             return None;
         }
-        let (mut recent, engine, start) =
-            (self.0.clone().try_lock_owned().ok()?, engine.clone(), Instant::now());
+
+        let mut recent = self.0.clone().try_lock_owned().ok()?;
+        let engine = engine.clone();
+        let start = Instant::now();
         let update = tokio::spawn(async move {
             if recent.as_ref().is_none_or(|(until, _)| start >= *until) {
-                *recent = engine.space_use().await.map(|usage| (start + 50 * start.elapsed(), usage));
+                *recent =
+                    engine.space_use().await.map(|usage| (start + REUSE_FACTOR * start.elapsed(), usage));
             }
             recent.clone().map(|(_, usage)| usage)
         });
-        timeout_at(start + Duration::from_secs(1), update).await.ok()?.ok()?
+        timeout_at(start + SPACE_USE_TIMEOUT, update).await.ok()?.ok()?
     }
 }

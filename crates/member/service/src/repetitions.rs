@@ -40,12 +40,19 @@ impl Repetitions {
         let mut calls = self.recent_calls();
         if let Some(at) = calls.iter().rposition(|call| call.hash == hash) {
             calls[at].attempts += 1;
-            // The next equal call may be a new one, whose client has other endpoints.
-            return calls[at].attempts <= refusals_max || calls.remove(at).is_none();
+            if calls[at].attempts <= refusals_max {
+                return true;
+            }
+            // The call is forgotten, because the next equal call may be a new one whose client has other endpoints.
+            calls.remove(at);
+            return false;
         }
+
         let has_room = calls.len() < CALLS_MAX;
         let now = Instant::now();
-        calls.extend(has_room.then_some(RefusedCall { hash, since: now, attempts: 1, first_arrival: now }));
+        if has_room {
+            calls.push_back(RefusedCall { hash, since: now, attempts: 1, first_arrival: now });
+        }
         has_room
     }
 

@@ -42,7 +42,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The audit log of a member.
 pub struct AuditLog {
-    /// By path, such as `/etcdserverpb.KV/Put`. Methods that are never recorded are missing.
+    /// The recorded methods by their path, such as `/etcdserverpb.KV/Put`. Methods that are never recorded are missing.
     methods: HashMap<&'static str, Method>,
     output: Arc<Output>,
     writer: Mutex<Option<JoinHandle<()>>>,
@@ -79,6 +79,7 @@ impl AuditLog {
             }
             return Ok(None);
         }
+
         let policy = policy_of(config, paths)?;
         let file = writer::LogFile::open(config).map_err(OpError::file("audit log", &config.path))?;
         Ok(Some(OpenLog { paths, policy, mode: config.mode, file }))
@@ -98,17 +99,22 @@ impl AuditLog {
         self.methods.get(path).cloned().map(Arc::new)
     }
 
-    /// Returns a function that waits until all records are written or its argument has passed. It does not keep the
-    /// log alive.
+    /// Returns a function that waits until all records are written, or until the deadline that it is given. The
+    /// function does not keep the log alive.
     pub fn flusher(&self) -> impl Fn(Instant) + Send + Sync + use<> {
         let output = Arc::downgrade(&self.output);
-        move |deadline| output.upgrade().iter().for_each(|output| output.records.flush(deadline))
+        move |deadline| {
+            if let Some(output) = output.upgrade() {
+                output.records.flush(deadline);
+            }
+        }
     }
 
     /// Writes all records and stops the writer. Must be called after the last call has ended.
     pub fn close(&self) {
         self.output.records.close();
         let Some(writer) = self.writer.lock().take() else { return };
+
         let deadline = Instant::now() + CLOSE_TIMEOUT;
         while !writer.is_finished() {
             if Instant::now() > deadline {
@@ -130,14 +136,16 @@ impl OpenLog {
         let OpenLog { paths, policy, mode, file } = self;
         let records = Queue::new(WAITING_BYTES_MAX, WRITE_DELAY);
         let output = Arc::new(Output { records, mode, has_space: Notify::new(), stats });
+
         let method = |path: &&'static str| {
             let name = short_name(path);
             let policy = Arc::new(policy.for_method(name)?);
             Some((*path, Method { name, policy, mode, output: output.clone() }))
         };
         let methods = paths.iter().filter_map(method).collect();
-        let written = output.clone();
-        let run = move || writer::Writer::new(file, member).run(&written);
+
+        let writer_output = output.clone();
+        let run = move || writer::Writer::new(file, member).run(&writer_output);
         let writer = std::thread::Builder::new().name("audit-writer".into()).spawn(run)?;
         Ok(AuditLog { methods, output, writer: Mutex::new(Some(writer)) })
     }
@@ -156,8 +164,10 @@ fn policy_of(config: &Audit, paths: &[&'static str]) -> Result<Policy, StartErro
 fn parse_policy(bytes: Vec<u8>, file: &str, paths: &[&'static str]) -> Result<Policy, String> {
     let text = golang::yaml::decode(bytes).ok().filter(|text| !text.contains('\0'));
     let text = text.ok_or("the file is not encoded in UTF-8; save it as UTF-8")?;
+
     let methods: Vec<&str> = paths.iter().map(|path| short_name(path)).collect();
     let policy = Policy::parse(&text, &methods)?;
+
     for (number, warning) in policy.warnings(&methods) {
         log::warning!(
             format!("a rule of the audit log policy {warning}"),
@@ -210,6 +220,7 @@ impl Method {
     pub async fn wait_unblocked(&self, deadline: tokio::time::Instant) -> Result<(), Status> {
         // The guard also counts the call as refused if the client cancels it during the wait.
         let refused = Refused(&self.output);
+
         let unblocked = async {
             loop {
                 let woken = self.output.has_space.notified();
@@ -219,9 +230,11 @@ impl Method {
                 woken.await;
             }
         };
+
         if tokio::time::timeout_at(deadline, unblocked).await.is_err() {
             return Err(status::AUDIT_BLOCKED);
         }
+
         std::mem::forget(refused);
         Ok(())
     }
@@ -308,7 +321,8 @@ impl AuditedCall {
         let Some(entry) = &self.0 else { return };
         self.update(|record| {
             if record.stage == Stage::Completed {
-                let (code, duration) = (Code::Ok.name(), entry.start.elapsed());
+                let code = Code::Ok.name();
+                let duration = entry.start.elapsed();
                 entry.method.push(Record { stage: Stage::Created, code, duration, ..record.clone() });
                 record.stage = Stage::Ended;
             }
@@ -334,11 +348,13 @@ impl AuditedCall {
     pub fn end(&self, code: Code, response: Option<&Body>, took: Duration) {
         let Some(entry) = &self.0 else { return };
         let Some(mut record) = entry.record.lock().take() else { return };
+
         record.code = code.name();
         if let Some(body) = response {
             subject::read_response(body.message_start(), &mut record);
         }
         record.duration = took;
+
         entry.method.push(record);
     }
 

@@ -11,8 +11,15 @@ use proto::grpc::health::v1 as health;
 use proto::v3electionpb as election;
 use proto::v3lockpb as lock;
 
-/// Limit on the size of the list of a lease's keys in a record. With more, the record has their range.
+/// Limit on the size of the list of a lease's keys in a record. A longer list is recorded as the range of its keys.
 const LEASE_KEYS_BYTES_MAX: usize = store::RevokedKeys::SAMPLE_BYTES;
+
+/// The number of the field `header` in each response.
+const HEADER_FIELD: u32 = 1;
+/// The number of the field `revision` in a `ResponseHeader`.
+const REVISION_FIELD: u32 = 3;
+/// The encoding of `succeeded: true`, field 2 of a `TxnResponse`. The field is omitted if it is false.
+const SUCCEEDED: &[u8] = &[0x10, 1];
 
 /// A request that can be recorded. The method table only accepts handlers for such requests.
 pub trait Describe {
@@ -107,9 +114,13 @@ fn permission(key: &[u8], range_end: &[u8]) -> Keys {
 
 /// Returns the keys of a lock or an election: all keys with the prefix `<name>/`.
 fn claims(name: &[u8], actions: &[Action]) -> Keys {
-    let (key, range_end) = (&[name, b"/"].concat(), &[name, b"0"].concat());
+    let key = &[name, b"/"].concat();
+    let range_end = &[name, b"0"].concat();
+
     let mut operations = Operations::default();
-    actions.iter().for_each(|&action| operations.add(Operation { action, is_else: false, key, range_end }));
+    for &action in actions {
+        operations.add(Operation { action, is_else: false, key, range_end });
+    }
     Keys::Implied(operations)
 }
 
@@ -121,6 +132,7 @@ fn leader(leader: Option<&election::LeaderKey>, action: Action) -> Keys {
 /// Returns the keys of a lease. If they exceed [`LEASE_KEYS_BYTES_MAX`], returns the smallest range that contains them.
 pub(super) fn lease_keys(action: Action, keys: &[Bytes]) -> Keys {
     let (Some(first), Some(last)) = (keys.iter().min(), keys.iter().max()) else { return Keys::None };
+
     let mut operations = Operations::default();
     for key in keys {
         operations.add(Operation { action, is_else: false, key, range_end: &[] });
@@ -140,9 +152,11 @@ fn txn(request: &pb::TxnRequest) -> Keys {
 /// Adds the operations of a transaction and its nested transactions, whether they will be executed or not.
 fn add_txn(all: &mut Operations, txn: &pb::TxnRequest, is_else: bool) {
     for compare in &txn.compare {
-        let (key, range_end) = (&compare.key, &compare.range_end);
+        let key = &compare.key;
+        let range_end = &compare.range_end;
         all.add(Operation { action: Action::Compare, is_else, key, range_end });
     }
+
     let branches = [(&txn.success, is_else), (&txn.failure, true)];
     for (operations, is_else) in branches {
         for operation in operations {
@@ -164,24 +178,24 @@ fn add_txn(all: &mut Operations, txn: &pb::TxnRequest, is_else: bool) {
 /// Reads the revision from the header of an encoded response, and for a transaction whether its comparisons succeeded.
 /// All responses of etcd begin with the header.
 pub(super) fn read_response(mut message: &[u8], record: &mut Record) {
-    let Ok((1, WireType::LengthDelimited)) = decode_key(&mut message) else { return };
+    let Ok((HEADER_FIELD, WireType::LengthDelimited)) = decode_key(&mut message) else { return };
     let Ok(len) = decode_varint(&mut message) else { return };
     let Some((header, rest)) = usize::try_from(len).ok().and_then(|len| message.split_at_checked(len)) else {
         return;
     };
+
     record.revision = revision(header).unwrap_or(0);
     if matches!(record.subject.keys, Keys::Txn(_)) {
-        // Field 2, which is omitted if it is false.
-        record.succeeded = Some(rest.starts_with(&[0x10, 1]));
+        record.succeeded = Some(rest.starts_with(SUCCEEDED));
     }
 }
 
-/// Returns field 3 of a response header, whose fields are all integers.
+/// Returns the revision in an encoded response header, whose fields are all integers.
 fn revision(mut header: &[u8]) -> Option<i64> {
     loop {
         let (field, _) = decode_key(&mut header).ok()?;
         let value = decode_varint(&mut header).ok()?;
-        if field == 3 {
+        if field == REVISION_FIELD {
             return Some(value.cast_signed());
         }
     }

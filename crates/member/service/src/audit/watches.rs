@@ -45,8 +45,12 @@ impl Watches {
         if !self.method.is_blocked() {
             return Ok(());
         }
+
         let unblocked = self.method.wait_unblocked(deadline).await;
-        unblocked.inspect_err(|_| self.watchers.lock().requested.push_back(None))
+        if unblocked.is_err() {
+            self.watchers.lock().requested.push_back(None);
+        }
+        unblocked
     }
 
     /// Begins the record of a requested watcher. Must be called in the order in which the hub receives the requests.
@@ -71,6 +75,7 @@ impl Watches {
             Kind::Refused(Refusal::EmptyRange | Refusal::DuplicateId) => Code::InvalidArgument.name(),
             Kind::Refused(Refusal::NegativeStart) | Kind::Compacted { .. } => Code::OutOfRange.name(),
         };
+
         let mut watchers = self.watchers.lock();
         match output.kind {
             Kind::Created | Kind::Refused(_) => {

@@ -18,16 +18,18 @@ use super::Output;
 /// Size at which buffered lines are written.
 const BUFFER_BYTES: usize = 256 << 10;
 /// Pause before a failed write is repeated.
-const RETRY: Duration = Duration::from_millis(100);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Length of the part at the end of a file that is first searched for the last complete line.
 const TAIL_BYTES: u64 = 64 << 10;
+/// Factor by which the searched part grows if it has no complete line.
+const TAIL_GROWTH: u64 = 16;
 
 /// The open file and the end of its hash chain.
 pub(super) struct LogFile {
     file: RotatingFile,
     chain: Chain,
     /// Whether a newline must be written first, because the last line has none.
-    newline: bool,
+    needs_newline: bool,
     /// Events to write before the first record.
     events: Vec<Event>,
 }
@@ -42,6 +44,7 @@ impl LogFile {
             max_backups: config.max_backups,
         };
         let settings = Settings { limits, compress: false, local_time: false };
+
         if path.metadata().is_ok_and(|metadata| metadata.file_type().is_fifo()) {
             log::info!("waiting until the pipe of the audit log has a reader", "path" = &config.path);
         }
@@ -54,6 +57,7 @@ impl LogFile {
                 "path" = &config.path
             );
         }
+
         let mut log = LogFile::resume(file, config)?;
         // The chain may continue from a rotated file, which therefore must not be removed earlier.
         log.file.start_cleaner()?;
@@ -67,7 +71,8 @@ impl LogFile {
             true => last_line(Path::new(&config.path))?,
             false => (Vec::new(), None),
         };
-        let mut log = LogFile { file, chain: Chain::default(), newline: false, events: Vec::new() };
+        let mut log = LogFile { file, chain: Chain::default(), needs_newline: false, events: Vec::new() };
+
         let Some(FileEnd { chain, rest }) = found else {
             log.chain = end_of_backups(&log.file).unwrap_or_default();
             if !tail.is_empty() {
@@ -83,12 +88,13 @@ impl LogFile {
             log.events.push(Event::Opened { previous: log.chain.hash });
             return Ok(log);
         };
+
         log.chain = chain;
         match rest {
             TrailingBytes::None => {}
-            TrailingBytes::NewlineMissing => log.newline = true,
+            TrailingBytes::NewlineMissing => log.needs_newline = true,
             TrailingBytes::Torn { len, hash, has_newline } => {
-                log.newline = !has_newline;
+                log.needs_newline = !has_newline;
                 log.events.push(Event::Recovered { len, hash });
                 log::warning!(
                     "the last line of the audit log is incomplete; continuing after it",
@@ -124,14 +130,15 @@ fn last_line(path: &Path) -> io::Result<(Vec<u8>, Option<FileEnd>)> {
         if found.is_some() || tail_len == len {
             return Ok((tail, found));
         }
-        tail_len = (tail_len * 16).min(len);
+        tail_len = (tail_len * TAIL_GROWTH).min(len);
     }
 }
 
 /// Returns the end of the hash chain in the newest rotated file.
 fn end_of_backups(file: &RotatingFile) -> Option<Chain> {
     let newest = file.backups()?.list().ok()?.into_iter().next()?;
-    Some(last_line(&newest.path).ok()?.1?.chain)
+    let (_, end) = last_line(&newest.path).ok()?;
+    Some(end?.chain)
 }
 
 /// Writes the number and hash of the last line to the member's log. If lines at the end of the file are removed
@@ -151,14 +158,18 @@ pub(super) struct Writer {
 
 impl Writer {
     pub(super) fn new(log: LogFile, member: u64) -> Writer {
-        let LogFile { file, chain, newline, events } = log;
+        let LogFile { file, chain, needs_newline, events } = log;
         log_end("opened the audit log", chain);
+
         let mut writer =
             Writer { file, lines: LineWriter::new(member, chain), buffer: Vec::new(), has_failed: false };
-        if newline {
+        if needs_newline {
             writer.buffer.push(b'\n');
         }
-        events.iter().chain([&Event::Started]).for_each(|event| writer.event(event));
+        for event in &events {
+            writer.event(event);
+        }
+        writer.event(&Event::Started);
         writer
     }
 
@@ -166,6 +177,7 @@ impl Writer {
     pub(super) fn run(mut self, output: &Output) {
         let mut records = VecDeque::new();
         self.write(output);
+
         while let Some(dropped) = output.records.take(&mut records) {
             output.has_space.notify_waiters();
             for record in records.drain(..) {
@@ -180,6 +192,7 @@ impl Writer {
             }
             self.write(output);
         }
+
         self.event(&Event::Stopped);
         self.write(output);
         // Best effort: without the sync, a crash of the machine could lose the last lines.
@@ -211,6 +224,7 @@ impl Writer {
         let _ = lock(self.file.file());
         // Best effort: a rotated file should be complete even after a crash of the machine.
         let _ = rotated.sync_data();
+
         let previous = self.lines.chain().hash;
         log::info!("rotated the audit log", "last-hash" = previous.to_string());
         self.event(&Event::Opened { previous });
@@ -221,6 +235,7 @@ impl Writer {
     fn write(&mut self, output: &Output) {
         let mut written = 0;
         let start = Instant::now();
+
         while written < self.buffer.len() {
             let error = match self.file.file().write(&self.buffer[written..]) {
                 Ok(0) => io::Error::from(ErrorKind::WriteZero),
@@ -231,6 +246,7 @@ impl Writer {
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
                 Err(error) => error,
             };
+
             if !self.has_failed {
                 self.has_failed = true;
                 output.stats.metrics.balsa_audit_write_failures_total.inc();
@@ -243,12 +259,14 @@ impl Writer {
                     "error" = error.to_string()
                 );
             }
+
             if output.records.is_closed() {
                 log::error!("stopped before all records were written to the audit log");
                 break;
             }
-            std::thread::sleep(RETRY);
+            std::thread::sleep(RETRY_PAUSE);
         }
+
         if self.has_failed && written == self.buffer.len() {
             self.has_failed = false;
             log::info!("the audit log can be written again", "took" = start.elapsed());

@@ -34,7 +34,7 @@ pub fn refusal(member: &Member, headers: &HeaderMap, path: &str, client: &Client
             return Some(misdirected(host.name));
         }
 
-        // A call has an origin, and the other pages tell a stranger nothing.
+        // Only these pages need the check. A call has an origin, and the other pages reveal nothing to a foreign site.
         let is_rebound = ["/metrics", "/debug/"].iter().any(|page| path.starts_with(page))
             && is_page(headers)
             && !admits_all_pages(config)
@@ -70,12 +70,13 @@ pub fn peer_refusal(
     let host = Host::of(headers);
     // A new member asks for these under the names in its own settings. All other requests go to a stored peer URL.
     let is_public = matches!(path, "/members" | "/version" | "/raft/probing" | "/downgrade/enabled");
-    let may_be_page = is_page(headers) || !is_public && host.names_loopback_listener(&client.local);
+    let may_be_page = is_page(headers) || (!is_public && host.names_loopback_listener(&client.local));
     let is_rebound = !client.is_encrypted && may_be_page && !host.is_known(member);
     is_rebound.then(|| unknown_name(host.name))
 }
 
-/// A page can replace the `User-Agent` of its browser, but cannot remove `Accept-Language`.
+/// Returns whether a request comes from a web page. A page can replace the `User-Agent` of its browser, but cannot remove
+/// `Accept-Language`.
 fn is_page(headers: &HeaderMap) -> bool {
     is_browser(headers) || headers.contains_key(header::ACCEPT_LANGUAGE)
 }
@@ -84,14 +85,17 @@ fn is_browser(headers: &HeaderMap) -> bool {
     headers.get(header::USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Mozilla/"))
 }
 
-/// Browsers send `Origin` with each POST and each WebSocket. `local` is the address that the request has reached.
+/// Returns whether a request comes from a web page of an origin that is not admitted. Browsers send `Origin` with each POST
+/// and each WebSocket. `local` is the address that the request has reached.
 fn is_foreign(config: &Config, headers: &HeaderMap, local: &str) -> bool {
     let Some(origin) = headers.get(header::ORIGIN) else { return false };
     if admits_all_pages(config) || is_listed(config, origin) {
         return false;
     }
+
     // Local files and sandboxed frames have the origin `null`, which parses as a host.
     let Ok(origin) = Uri::try_from(origin.as_bytes()) else { return true };
+
     let mut own_urls =
         [&config.advertise_client_urls, &config.listen_client_urls, &config.listen_client_http_urls]
             .into_iter()
@@ -105,7 +109,8 @@ fn admits_all_pages(config: &Config) -> bool {
     config.cors.iter().any(|listed| listed == "*")
 }
 
-/// Returns whether `--cors` names an origin. That of an extension or a desktop program is no URL, and must be equal.
+/// Returns whether `--cors` names an origin. The origin of a browser extension or a desktop program is not a URL, so it is
+/// compared as text.
 fn is_listed(config: &Config, origin: &HeaderValue) -> bool {
     config.cors.iter().any(|listed| match Url::parse(listed) {
         Ok(url) => Uri::try_from(origin.as_bytes()).is_ok_and(|origin| {
@@ -119,21 +124,22 @@ fn is_secure(origin: &Uri) -> bool {
     matches!(origin.scheme_str(), Some("https" | "wss"))
 }
 
-/// An origin leaves out the default port, which the URLs of the settings must have.
+/// Compares host and port. An origin leaves out the default port, whereas the URLs of the settings always have a port.
 fn is_same_address(url: &Url, origin: &Uri) -> bool {
     let port = origin.port_u16().unwrap_or(if is_secure(origin) { 443 } else { 80 });
     url.host.eq_ignore_ascii_case(&format!("{}:{port}", origin.host().unwrap_or_default()))
 }
 
-/// Some libraries send their own target as the origin. So does a page after DNS rebinding, but it comes from a browser,
-/// and is the only reason to reach a loopback address under a foreign name.
+/// Returns whether a request comes from a WebSocket library that sends its own target as the origin. A page does the same
+/// after DNS rebinding, so requests from browsers do not count. Neither do requests that reach a loopback address, because
+/// only DNS rebinding leads there under a foreign name.
 fn is_websocket_library(headers: &HeaderMap, origin: &Uri, local: &str) -> bool {
     let is_local = local.parse().is_ok_and(|local: SocketAddr| local.ip().to_canonical().is_loopback());
     let is_own_target = origin.host().is_some_and(|host| host.eq_ignore_ascii_case(Host::of(headers).name));
     gateway::is_websocket(headers) && is_own_target && !is_browser(headers) && !is_local
 }
 
-/// Browsers do not show the text to the page, so it is logged too.
+/// Refuses a request from a foreign origin. Browsers do not show the response to the page, so the reason is logged too.
 fn foreign_origin(headers: &HeaderMap) -> Response<Body> {
     let origin = headers.get(header::ORIGIN).and_then(|origin| origin.to_str().ok()).unwrap_or_default();
     logging::warning!("rejecting HTTP request", "origin" = origin, "error" = FOREIGN_ORIGIN);

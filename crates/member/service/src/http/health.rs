@@ -21,6 +21,13 @@ const TEXT: &str = "text/plain; charset=utf-8";
 const LIVE: [&str; 1] = ["serializable_read"];
 const READY: [&str; 4] = ["data_corruption", "serializable_read", "linearizable_read", "non_learner"];
 
+/// Whether the read of a health check needs a quorum.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Consistency {
+    Linearizable,
+    Serializable,
+}
+
 /// Handles requests to the health endpoints. Returns `None` for other paths.
 pub async fn handle(
     member: &Arc<Member>,
@@ -42,14 +49,16 @@ pub async fn handle(
         None => checks.to_vec(),
         Some(name) => vec![*checks.iter().find(|check| **check == name)?],
     };
+
     if method != Method::GET {
-        let code = 405_u16;
+        let code = StatusCode::METHOD_NOT_ALLOWED.as_u16();
         match kind {
             "health" => log::warning!("/health error", "status-code" = code),
             _ => log::warning!("Health request error", "path" = path, "status-code" = code),
         }
         return Some(method_not_allowed("GET"));
     }
+
     let mut parameters = Parameters::parse(query);
     if rest.is_some() {
         // `exclude` does not apply to a check that is requested by its path.
@@ -57,7 +66,7 @@ pub async fn handle(
     }
     Some(match kind {
         "health" => health(member, &parameters).await,
-        _ => run(member, kind, path, chosen, &parameters).await,
+        _ => run_checks(member, kind, path, chosen, &parameters).await,
     })
 }
 
@@ -119,15 +128,18 @@ async fn health(member: &Arc<Member>, parameters: &Parameters) -> Response<Body>
             text_response(StatusCode::SERVICE_UNAVAILABLE, format!("{body}\n"))
         }
     };
+
     if !parameters.detailed {
         return plain;
     }
-    // The member serves from memory, which is enough for the plain page.
+
+    // A member with a degraded disk still serves from memory, so only the detailed page reports it as unhealthy.
     let reason = reason.or_else(|| health_details::degradation(member));
     let status = if reason.is_some() { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK };
     typed_response(status, "application/json", health_details::page(member, reason.as_deref()).await)
 }
 
+/// Returns the reason why `/health` fails, if it does.
 async fn unhealthy(member: &Arc<Member>, parameters: &Parameters) -> Option<String> {
     for alarm in member.store().alarms().list(AlarmType::None.into()) {
         let (name, text) = match alarm.alarm() {
@@ -141,10 +153,12 @@ async fn unhealthy(member: &Arc<Member>, parameters: &Parameters) -> Option<Stri
             return Some(text.into());
         }
     }
+
     if parameters.serializable {
-        // Supervisors use this form as a liveness probe, and a restart cures no sickness.
+        // Supervisors use this form as a liveness probe, and a restart mends none of the problems below.
         return unreadable(member, parameters).await;
     }
+
     if let Err(reason) = check_data(member) {
         return Some(format!("DAMAGED: {reason}"));
     }
@@ -153,6 +167,7 @@ async fn unhealthy(member: &Arc<Member>, parameters: &Parameters) -> Option<Stri
     {
         return Some(problem);
     }
+
     tokio::select! {
         biased;
         cause = wait_sick(member) => Some(format!("SICK: {}", cause.problem())),
@@ -172,6 +187,7 @@ async fn wait_sick(member: &Member) -> Cause {
     }
 }
 
+/// Returns the reason why a read fails, if it does.
 async fn unreadable(member: &Arc<Member>, parameters: &Parameters) -> Option<String> {
     if !parameters.serializable {
         member.leadership().wait_for_early_election().await;
@@ -180,24 +196,27 @@ async fn unreadable(member: &Arc<Member>, parameters: &Parameters) -> Option<Str
         log::warning!("serving /health false; no leader");
         return Some("RAFT NO LEADER".into());
     }
-    let status = read(member, !parameters.serializable).await.err()?;
-    // Unlike the other checks, this one has its own deadline in etcd, which ends first.
+
+    let consistency =
+        if parameters.serializable { Consistency::Serializable } else { Consistency::Linearizable };
+    let status = read(member, consistency).await.err()?;
+    // In etcd, only this check has a deadline of its own, which expires before the timeout of the request.
     let text = if status == status::TIMEOUT { status::DEADLINE } else { status }.message.into_owned();
     log::warning!("serving /health false; Range fails", "error" = text.clone());
     Some(format!("RANGE ERROR:{text}"))
 }
 
 /// Reads a key without permission checks, because a denied read does not mean that the server is unhealthy.
-async fn read(member: &Arc<Member>, linearizable: bool) -> Result<(), Status> {
+async fn read(member: &Arc<Member>, consistency: Consistency) -> Result<(), Status> {
     let start = Instant::now();
     let _span = member.root_span(&RangeRequest { keys_only: true, limit: 1, ..Default::default() });
-    let result = read_key(member, linearizable).await;
+    let result = read_key(member, consistency).await;
     member.stats().observe_range(start, result.is_ok());
     result
 }
 
-async fn read_key(member: &Arc<Member>, linearizable: bool) -> Result<(), Status> {
-    if linearizable {
+async fn read_key(member: &Arc<Member>, consistency: Consistency) -> Result<(), Status> {
+    if consistency == Consistency::Linearizable {
         member.linearize().await?;
     }
     member.stats().count_reads(1);
@@ -215,21 +234,24 @@ async fn check(member: &Arc<Member>, name: &str) -> Result<(), String> {
             if let Some(problem) = unready.and_then(|feature| feature.problem()) {
                 return Err(problem);
             }
-            // A member with unreadable data serves its other keys. Clients need it unless they have a better one.
+            // A member with unreadable data still serves its other keys, so it stays ready unless a peer is intact.
             if member.database().is_wrong() || member.has_intact_peer() { check_data(member) } else { Ok(()) }
         }
-        "serializable_read" => read(member, false).await.map_err(|status| status.message.into()),
+        "serializable_read" => {
+            read(member, Consistency::Serializable).await.map_err(|status| status.message.into())
+        }
         "linearizable_read" => tokio::select! {
             biased;
             cause = wait_sick(member) => Err(format!("this member cannot serve, but others can: {}", cause.problem())),
-            result = read(member, true) => result.map_err(|status| status.message.into()),
+            result = read(member, Consistency::Linearizable) => result.map_err(|status| status.message.into()),
         },
         "non_learner" if member.is_learner() => Err("not supported for learner".into()),
         _ => Ok(()),
     }
 }
 
-async fn run(
+/// Runs the checks of `/livez` or `/readyz`, and returns the page with their results.
+async fn run_checks(
     member: &Arc<Member>,
     kind: &str,
     path: &str,
@@ -240,7 +262,9 @@ async fn run(
     if !unknown.is_empty() {
         log::warning!("some health checks cannot be excluded", "missing-health-checks" = unknown.join(","));
     }
-    let (mut lines, mut failed) = (String::new(), false);
+
+    let mut lines = String::new();
+    let mut failed = false;
     for name in checks.into_iter().filter(|name| !parameters.excludes(name)) {
         let result = check(member, name).await;
         member.stats().count_health_check(kind, name, result.is_ok());
@@ -252,10 +276,12 @@ async fn run(
             }
         }
     }
+
     if failed {
         log::error!("Health check error", "path" = path, "reason" = lines.clone(), "status-code" = 503_u16);
         return text_response(StatusCode::SERVICE_UNAVAILABLE, format!("{lines}\n"));
     }
+
     let detail = if parameters.verbose { lines } else { String::new() };
     // Go sends `X-Content-Type-Options` with successful responses, too.
     text_response(StatusCode::OK, format!("{detail}ok\n"))

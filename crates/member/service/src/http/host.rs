@@ -43,7 +43,7 @@ impl Host<'_> {
         local.ip().to_canonical().is_loopback() && local.port() == self.port.unwrap_or(DEFAULT_PORT)
     }
 
-    /// Returns whether no stranger controls this name: it is an address, or the settings or the members have it.
+    /// Returns whether no foreign site controls this name: it is an address, or occurs in the settings or in a peer URL.
     pub fn is_known(&self, member: &Member) -> bool {
         // An IPv6 address may have a zone, so its bracket identifies it.
         let is_address = self.name.starts_with('[') || self.name.parse::<IpAddr>().is_ok();

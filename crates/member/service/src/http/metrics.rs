@@ -19,6 +19,7 @@ pub async fn page(member: &Arc<Member>, headers: &HeaderMap) -> Response<Body> {
     if !accepts_gzip(headers) {
         return typed_response(StatusCode::OK, TEXT_FORMAT, text);
     }
+
     let compress = move |_: &_| gzip::compress(text.as_bytes());
     let Some(compressed) = member.background().run_for(None, &member.background().scrapes, compress).await
     else {
@@ -48,6 +49,7 @@ fn text(member: &Arc<Member>) -> String {
     // The log belongs to the process, and has its own count.
     let dropped_lines = &metrics.balsa_log_dropped_lines_total;
     dropped_lines.set(logging::destination().dropped_lines() as f64);
+
     metrics.promhttp_metric_handler_requests_in_flight.set(1.0);
     for code in ["200", "500", "503"] {
         metrics.promhttp_metric_handler_requests_total.with(&[code]);
@@ -55,17 +57,19 @@ fn text(member: &Arc<Member>) -> String {
     for (limit, count) in member.stats().refusals.counts() {
         metrics.balsa_limit_reached_total.with(&[limit]).set(count);
     }
+
     handshakes(metrics, member);
     storage(metrics, member);
     consensus(metrics, member);
     identity(metrics, member);
+
     let quotas = member.quotas.iter().flat_map(|quotas| quotas.metrics(member));
     let text = metrics.text(member.features.iter().flat_map(|feature| feature.metrics()).chain(quotas));
     metrics.promhttp_metric_handler_requests_total.with(&["200"]).inc();
     text
 }
 
-/// All series begin at 0, so that an alert notices their first increase.
+/// Sets the series of all reasons, also those that are 0, so that an alert notices their first increase.
 fn handshakes(metrics: &Metrics, member: &Member) {
     let refusals = &member.stats().refusals;
     for (side, failed) in [("client", &refusals.client_handshakes), ("peer", &refusals.peer_handshakes)] {
@@ -87,6 +91,7 @@ fn storage(metrics: &Metrics, member: &Member) {
     metrics.etcd_mvcc_db_open_read_transactions.set(store.backend().pinned_snapshot_count() as f64);
     metrics.etcd_debugging_auth_revision.set(store.auth().revision as f64);
     metrics.etcd_server_quota_backend_bytes.set(crate::rpc::quota(member) as f64);
+
     metrics.etcd_debugging_server_alarms.clear();
     for alarm in store.alarms().list(AlarmType::None.into()) {
         let id = format!("{:x}", alarm.member_id);
@@ -112,15 +117,18 @@ fn identity(metrics: &Metrics, member: &Member) {
     metrics.balsa_build_info.with(&[settings::BALSA_VERSION]).set(1.0);
     metrics.etcd_server_go_version.with(&["go0.0"]).set(1.0);
     metrics.go_info.with(&["go0.0"]).set(1.0);
+
     let members = member.store().members();
     metrics.etcd_cluster_version.clear();
     if let Some(version) = members.cluster_version {
         metrics.etcd_cluster_version.with(&[&version.short()]).set(1.0);
     }
+
     metrics.etcd_network_known_peers.clear();
     for remote in members.list.keys() {
         metrics.etcd_network_known_peers.with(&[&id, &format!("{remote:x}")]).set(1.0);
     }
+
     for (name, stage, on) in member.config().features.states() {
         metrics.etcd_server_feature_enabled.with(&[name, stage]).set_bool(on);
     }

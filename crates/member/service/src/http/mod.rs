@@ -88,7 +88,8 @@ fn http_service(member: Arc<Member>) -> Service {
 /// Returns the service of a listener for health checks and metrics.
 fn metrics_service(member: Arc<Member>) -> Service {
     service(move |call| {
-        let (member, request) = (member.clone(), call.request.map(drop));
+        let member = member.clone();
+        let request = call.request.map(drop);
         Box::pin(async move {
             let page = async { health_or_metrics(&member, &request).await.unwrap_or_else(not_found) };
             counted(&member, &call.client, request.uri().path(), page).await
@@ -114,7 +115,8 @@ fn service(handle: impl Fn(HttpCall) -> ResponseFuture + Clone + Send + Sync + '
             upgrade: None,
             input_end: InputEnd::NEVER,
         };
-        let (response, wants_body) = (handle_http2(call), head.method != Method::HEAD);
+        let response = handle_http2(call);
+        let wants_body = head.method != Method::HEAD;
         Box::pin(async move {
             StreamResponse::Http(Box::new(
                 response.await.map(|body| if wants_body { body } else { Body::Empty }),
@@ -142,10 +144,12 @@ fn request_of(head: &http2::Head, body: RequestBody) -> Request<RequestBody> {
 
 /// Handles a request of a client: checks who may send it, and adds CORS headers to its response.
 async fn handle_client(member: Arc<Member>, call: HttpCall) -> Response<Body> {
-    let (headers, path) = (call.request.headers(), url::path(call.request.uri()));
+    let headers = call.request.headers();
+    let path = url::path(call.request.uri());
     if let Some(refusal) = access::refusal(&member, headers, &path, &call.client) {
         return refusal;
     }
+
     let origin = access::allowed_origin(&member, headers);
     let mut response = match *call.request.method() {
         Method::OPTIONS => Response::new(Body::Empty),
@@ -160,10 +164,11 @@ async fn handle_client(member: Arc<Member>, call: HttpCall) -> Response<Body> {
 async fn route(member: &Arc<Member>, path: &str, call: HttpCall) -> Response<Body> {
     let HttpCall { request, client, upgrade, input_end } = call;
     let has_gateway = member.config().enable_grpc_gateway;
-    let lacks_slash = has_gateway && path == "/v3" || has_pprof(member) && path == "/debug/pprof";
+    let lacks_slash = (has_gateway && path == "/v3") || (has_pprof(member) && path == "/debug/pprof");
     if let Some(redirect) = url::redirect(request.uri(), lacks_slash) {
         return redirect;
     }
+
     if has_gateway && path.starts_with(gateway::PREFIX) {
         return gateway::serve(member, path, request, &client, upgrade, input_end).await;
     }
@@ -181,7 +186,9 @@ async fn counted(
     path: &str,
     page: impl Future<Output = Response<Body>>,
 ) -> Response<Body> {
-    let (start, response) = (Instant::now(), page.await);
+    let start = Instant::now();
+    let response = page.await;
+
     let name = PAGES.into_iter().find(|page| path.starts_with(page)).unwrap_or("other pages");
     let bytes = hyper::body::Body::size_hint(response.body()).lower();
     Caller::new(&member.traffic, client, name).count_page(
@@ -224,6 +231,7 @@ pub fn version(member: &Member, method: &Method) -> Response<Body> {
     if method != Method::GET {
         return method_not_allowed("GET");
     }
+
     let cluster = member.store().members().cluster_version;
     let storage = member.store().storage_version();
     let body = format!(
@@ -233,6 +241,7 @@ pub fn version(member: &Member, method: &Method) -> Response<Body> {
         storage.map_or_else(|| "unknown".to_owned(), |v| v.to_string()),
     );
     let mut response = typed_response(StatusCode::OK, "application/json", body);
+
     let emulation = member.store().emulation();
     let release = emulation.latest().map(|release| release.to_string()).unwrap_or_default();
     for (name, text) in

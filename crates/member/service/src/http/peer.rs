@@ -29,7 +29,8 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(300);
 /// Returns the service of a peer listener.
 pub fn service(member: Arc<Member>) -> Service {
     let handler = move |request, connection: &Arc<Http1Connection>| -> ResponseFuture {
-        let (member, connection) = (member.clone(), connection.clone());
+        let member = member.clone();
+        let connection = connection.clone();
         Box::pin(async move { handle(&member, request, &connection).await })
     };
     Service { http1: Arc::new(handler), http2: None, http2_requires_tls: false, security: Security::Plain }
@@ -92,12 +93,14 @@ async fn receive_message(
     if let Some(refusal) = refuse_post(member, &request) {
         return refusal;
     }
+
     let peers = member.peers();
     peers.add_sender(request.headers());
     let length_max = usize::try_from(MESSAGE_BYTES_MAX).unwrap_or(usize::MAX);
     let announced = request.body().size_hint().lower().min(MESSAGE_BYTES_MAX) as usize;
     let mut reserved = connection.client.memory.reserve(Stage::Request, announced).await;
     reserved.set_awaits_client(true);
+
     let mut memory = connection.memory();
     let track_memory = |bytes| memory.set(bytes);
     let body =
@@ -105,6 +108,7 @@ async fn receive_message(
     let Ok(Ok(body)) = tokio::time::timeout(BODY_TIMEOUT, body).await else {
         return error_response(StatusCode::BAD_REQUEST, "error reading raft message");
     };
+
     let len = body.len() as u64;
     let Ok(message) = wal::codec::decode_message(body) else {
         return error_response(StatusCode::BAD_REQUEST, "error unmarshalling raft message");
@@ -151,10 +155,12 @@ async fn open_stream(
     if request.method() != Method::GET {
         return method_not_allowed("GET");
     }
-    let (peers, headers) = (member.peers(), request.headers());
+    let peers = member.peers();
+    let headers = request.headers();
     if let Err(reason) = peers.identity().check(headers) {
         return error_response(StatusCode::PRECONDITION_FAILED, reason);
     }
+
     let path = request.uri().path();
     let local = peers.identity().id.to_string();
     let Some((kind, from)) = stream_of(path) else {
@@ -169,6 +175,7 @@ async fn open_stream(
         );
         return error_response(StatusCode::NOT_FOUND, "invalid from");
     };
+
     if peers.is_removed(from) {
         log::warning!(
             "rejected stream from remote peer because it was removed",
@@ -178,6 +185,7 @@ async fn open_stream(
         );
         return error_response(StatusCode::GONE, "removed member");
     }
+
     let Some(peer) = peers.get(from) else {
         peers.add_sender(headers);
         log::warning!(
@@ -189,6 +197,7 @@ async fn open_stream(
         );
         return error_response(StatusCode::NOT_FOUND, "error sender not found");
     };
+
     let to = header_str(headers, identity::RAFT_TO);
     if to != local {
         log::warning!(
@@ -201,16 +210,19 @@ async fn open_stream(
         );
         return error_response(StatusCode::PRECONDITION_FAILED, "to field mismatch");
     }
-    // This comes last, because members that a rescue has removed must hear of that.
+
+    // This check comes last, so that a member which disaster recovery has removed learns of its removal.
     if let Err(reason) = peers.check_history(headers) {
         return error_response(StatusCode::PRECONDITION_FAILED, reason);
     }
+
     peers.follow(&peer, headers);
     let mut head = with_stream_headers(member, Response::new(Body::Empty)).map(drop);
     head.headers_mut().insert(identity::INCARNATION, peers.incarnation().into());
     *head.version_mut() = request.version();
-    let (peers, request) =
-        (peers.clone(), StreamRequest { peer, kind, host: Host(connection.client.remote.ip()) });
+
+    let peers = peers.clone();
+    let request = StreamRequest { peer, kind, host: Host(connection.client.remote.ip()) };
     let write = async move |socket: ReadAhead| {
         if let Some(socket) = socket.into_socket() {
             stream_writer::run(peers, request, head, socket).await;

@@ -28,6 +28,8 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Time beyond two rounds of heartbeats for which a batch waits for leases that are unknown or expired.
 const BATCH_DELAY_MAX: Duration = Duration::from_millis(100);
+/// The TTL in the response to a batch for a lease that was not renewed in time.
+const TTL_UNANSWERED: i64 = -1;
 
 /// Serves `request`. Responds with 404 if the path is unknown.
 pub async fn serve(member: &Arc<Member>, request: Request<Incoming>) -> Response<Body> {
@@ -120,11 +122,11 @@ async fn renew_all(
     let confirmed =
         member.ask_quorum().await.and_then(|confirmed| confirmed.ok_or(status::NOT_PRIMARY_LESSOR));
     let confirmation = confirmed.map_err(|status| refuse(StatusCode::BAD_REQUEST, &status.message))?;
-    // A lease that needs the disk must not hold up those of other clients. The follower asks for it again.
+    // A lease that needs the disk must not delay the leases of other clients. The follower asks for that lease again.
     let renewal = leases::renew_local(member, &mut all, Some(confirmation));
     let _ = tokio::time::timeout(2 * start.elapsed() + BATCH_DELAY_MAX, renewal).await;
 
-    let ttls = Vec::from_iter(all.iter().map(|lease| lease.ttl.unwrap_or(-1)));
+    let ttls = Vec::from_iter(all.iter().map(|lease| lease.ttl.unwrap_or(TTL_UNANSWERED)));
     Ok(typed_response(StatusCode::OK, "application/octet-stream", rpc_client::encode_numbers(&ttls)))
 }
 
@@ -136,13 +138,18 @@ async fn time_to_live(member: &Arc<Member>, request: Request<Incoming>) -> Respo
     let Some(request) = request.lease_time_to_live_request else {
         return refuse(StatusCode::BAD_REQUEST, "error unmarshalling request");
     };
+
     let is_primary = member.linearize_as_leader().await == Ok(true);
     if is_primary && member.store().lease(request.id).is_none() {
         return refuse(StatusCode::NOT_FOUND, "lease not found");
     }
+
     let leader = member.clone();
     let answer = move || {
-        let mut response = is_primary.then(|| lease::local_time_to_live(&leader, &request))??;
+        if !is_primary {
+            return None;
+        }
+        let mut response = lease::local_time_to_live(&leader, &request)?;
         response.header = Some(pb::ResponseHeader::default());
         Some(protobuf(&leasepb::LeaseInternalResponse { lease_time_to_live_response: Some(response) }))
     };
@@ -208,6 +215,7 @@ async fn hash_kv(member: &Arc<Member>, request: Request<Incoming>) -> Response<B
         #[serde(default)]
         revision: i64,
     }
+
     if request.method() != Method::GET {
         return method_not_allowed("GET");
     }
@@ -216,6 +224,7 @@ async fn hash_kv(member: &Arc<Member>, request: Request<Incoming>) -> Response<B
     if expected.is_some_and(|id| id.as_bytes() != own.as_bytes()) {
         return refuse(StatusCode::PRECONDITION_FAILED, "cluster ID mismatch");
     }
+
     let body = match body(request).await {
         Ok(body) => body,
         Err(refused) => return refused,
@@ -223,12 +232,14 @@ async fn hash_kv(member: &Arc<Member>, request: Request<Incoming>) -> Response<B
     let Ok(HashRequest { revision }) = serde_json::from_slice(&body) else {
         return refuse(StatusCode::BAD_REQUEST, "error unmarshalling request");
     };
+
     // A differing hash makes a leader raise CORRUPT, and a starting member exit. Both skip a peer that returns an error.
     // A member that does not list itself yet may be a learner too.
     let may_be_learner = member.store().members().list.get(&member.id()).is_none_or(|own| own.is_learner);
     if may_be_learner {
         return refuse(StatusCode::CONFLICT, "a Balsa learner compares its hash itself; no action is needed");
     }
+
     let kv = member.store().kv().clone();
     let background = member.background();
     match background.run_for(None, &background.peer_hashes, move |_| kv.hash_kv(revision)).await {

@@ -17,11 +17,13 @@ pub fn redirect(uri: &Uri, lacks_slash: bool) -> Option<Response<Body>> {
     if !lacks_slash && !path.contains("//") && !path.contains("/.") {
         return None;
     }
+
     let mut location = clean(path) + if lacks_slash { "/" } else { "" };
     if location == path {
         return None;
     }
     location.extend(uri.query().map(|query| format!("?{query}")));
+
     // Browsers take `/\host` for another host.
     let location = HeaderValue::try_from(location.replace('\\', "%5C").into_bytes()).ok()?;
     let mut response = Response::new(Body::Empty);

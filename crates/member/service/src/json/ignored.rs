@@ -1,4 +1,4 @@
-//! The names in a request that the API does not know. Go etcd ignores them in silence.
+//! The names in a request that the API does not know. Go etcd ignores them silently.
 
 use std::fmt;
 
@@ -25,6 +25,7 @@ impl Ignored {
         if self.has_more {
             return;
         }
+
         let name = super::excerpt(name, NAME_CHARS_MAX);
         let note = format!("{kind} \"{}\"", name.escape_default());
         if self.notes.iter().any(|earlier| earlier.starts_with(&note)) {
@@ -34,6 +35,7 @@ impl Ignored {
             self.has_more = true;
             return;
         }
+
         let plain = |name: &str| name.replace(['_', '-'], "").to_ascii_lowercase();
         self.notes.push(match known.find(|known| plain(known) == plain(&name)) {
             Some(meant) => format!("{note} (did you mean \"{meant}\"?)"),

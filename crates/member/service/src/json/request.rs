@@ -33,13 +33,15 @@ pub fn request(method: Method, object: &[u8]) -> Result<Request, Error> {
     let mut out = Vec::with_capacity(FRAME_HEADER_BYTES + text.len() / 4 * 3);
     out.extend([0; FRAME_HEADER_BYTES]);
     let mut encoder = Encoder { text, out, depth: 0, ignored: Ignored::default(), error: None };
+
     let mut parser = serde_json::Deserializer::from_str(text);
-    // `Encoder::depth` limits the recursion. The parser skips unknown values without any.
+    // `Encoder::depth` limits the recursion. The parser skips unknown values without recursing.
     parser.disable_recursion_limit();
     let fields = Fields { encoder: &mut encoder, message: descriptor(method.info().request) };
     if let Err(error) = parser.deserialize_map(fields) {
         return Err(encoder.error.unwrap_or_else(|| syntax_error(text, &error)));
     }
+
     let Encoder { mut out, ignored, .. } = encoder;
     let len = u32::try_from(out.len() - FRAME_HEADER_BYTES).map_err(|_| Error::TooLong(u32::MAX as usize))?;
     out[1..FRAME_HEADER_BYTES].copy_from_slice(&len.to_be_bytes());
@@ -71,7 +73,7 @@ impl<'a> Encoder<'a> {
         part.as_ptr().addr() - self.text.as_ptr().addr()
     }
 
-    /// Returns the text from the value of a key on, before the parser has read it.
+    /// Returns the rest of the text, beginning at the value of `key`. The parser has not read that value yet.
     fn value_after(&self, key: &str) -> &'a str {
         self.text[self.offset_of(key) + key.len()..].trim_start_matches([' ', '\t', '\r', '\n', ':'])
     }
@@ -115,6 +117,7 @@ impl<'a> Encoder<'a> {
                 out.extend_from_slice(bytes);
             }
         };
+
         let out = &mut self.out;
         let (kind, encoded) = match field.kind() {
             Kind::Bool => ("bool", value.parse::<bool>().ok().map(|flag| varint(out, flag.into()))),
@@ -126,13 +129,20 @@ impl<'a> Encoder<'a> {
             Kind::Bytes => ("bytes", scalar::bytes(value).map(|bytes| delimited(out, &bytes))),
             Kind::Enum(values) => {
                 let number = enum_number(field, &values, value, &mut self.ignored);
-                ("enum", number.map(|n| n.into_iter().for_each(|n| varint(out, i64::from(n) as u64))))
+                let encoded = number.map(|number| {
+                    if let Some(number) = number {
+                        varint(out, i64::from(number) as u64);
+                    }
+                });
+                ("enum", encoded)
             }
             // `cargo generate` refuses other types.
             _ => ("unsupported", None),
         };
+
         encoded.ok_or_else(|| {
-            let (name, shown) = (field.json_name(), excerpt(value, VALUE_CHARS_MAX));
+            let name = field.json_name();
+            let shown = excerpt(value, VALUE_CHARS_MAX);
             self.refuse("", value, format_args!("invalid value for {kind} field {name}: {shown}"))
         })
     }
@@ -188,7 +198,8 @@ impl Fields<'_, '_> {
         key: &str,
         seen: &mut Vec<(FieldDescriptor, bool)>,
     ) -> Result<Option<FieldDescriptor>, E> {
-        let (encoder, message) = (&mut *self.encoder, &self.message);
+        let encoder = &mut *self.encoder;
+        let message = &self.message;
         let Some(name) = scalar::string(key) else {
             return Err(encoder.refuse("syntax error ", key, format_args!("invalid escape code in string")));
         };
@@ -197,6 +208,7 @@ impl Fields<'_, '_> {
             encoder.ignored.add("field", &name, message.fields().map(|field| field.name().to_owned()));
             return Ok(None);
         };
+
         if seen.iter().any(|(earlier, _)| *earlier == field) {
             return Err(encoder.refuse("", key, format_args!("duplicate field {key}")));
         }
@@ -214,6 +226,7 @@ impl Fields<'_, '_> {
                 format_args!("error parsing {key}, oneof {oneof} is already set"),
             ));
         }
+
         seen.push((field.clone(), has_value));
         if has_value && field.is_list() {
             encoder.expect('[', value)?;
@@ -245,11 +258,13 @@ impl<'a> DeserializeSeed<'a> for Value<'_, 'a> {
         if encoder.depth == NESTING_MAX {
             return Err(encoder.stop(Error::TooDeep));
         }
+
         encode_key(field.number(), WireType::LengthDelimited, &mut encoder.out);
         let start = encoder.out.len();
         encoder.depth += 1;
         parser.deserialize_map(Fields { encoder, message })?;
         encoder.depth -= 1;
+
         // The length is only known now, and belongs before the fields.
         let end = encoder.out.len();
         encode_varint((end - start) as u64, &mut encoder.out);

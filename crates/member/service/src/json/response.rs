@@ -16,6 +16,8 @@ use super::{Error, FRAME_HEADER_BYTES, descriptor};
 
 /// Maximum size of the key of a field together with its number or its length.
 const FIELD_HEAD_BYTES_MAX: usize = 5 + 10;
+/// Number of bytes that base64 encodes as one group of four characters.
+const BASE64_GROUP_BYTES: usize = 3;
 const OPTIONS: SerializeOptions = SerializeOptions::new().use_proto_field_name(true);
 
 /// Why [`Responses::write`] has returned.
@@ -137,6 +139,7 @@ impl Responses {
             self.message_bytes = self.input.get_u32() as usize;
             self.open.push(OpenMessage::begin(self.message.clone(), self.message_bytes, out));
         }
+
         while let Some(open) = self.open.last_mut() {
             if open.left_bytes == 0 {
                 open.end_field(out);
@@ -190,6 +193,7 @@ impl OpenMessage {
             field_head(head).ok_or_else(|| malformed("a field is invalid"))?;
         let len = head_len.saturating_add(content_len);
         let left_bytes = self.left_bytes.checked_sub(len).ok_or_else(|| malformed("a field is too long"))?;
+
         let field = self.message.get_field(number);
         if let Some(field) = &field
             && let Kind::Message(inner) = field.kind()
@@ -201,6 +205,7 @@ impl OpenMessage {
             self.begin_field(field, out);
             return Ok(Step::Opened(OpenMessage::begin(inner, content_len, out)));
         }
+
         if input.len() < len {
             return Ok(Step::NeedsInput);
         }
@@ -213,8 +218,8 @@ impl OpenMessage {
                 let mut record = KeyValue::decode(encoded).map_err(malformed)?;
                 if let Some(omitted_bytes) = omitted_bytes {
                     // One group of base64 stands for the value, whose length is known without encoding it.
-                    *omitted_bytes += base64_len(record.value.len().saturating_sub(3));
-                    record.value.truncate(3);
+                    *omitted_bytes += base64_len(record.value.len().saturating_sub(BASE64_GROUP_BYTES));
+                    record.value.truncate(BASE64_GROUP_BYTES);
                 }
                 write_record(&record, out);
             }
@@ -237,7 +242,8 @@ impl OpenMessage {
             .serialize_with_options(&mut serde_json::Serializer::new(&mut object), &OPTIONS)
             .map_err(malformed)?;
         let brackets = usize::from(field.is_list());
-        let (start, end) = (r#"{"":"#.len() + field.name().len() + brackets, object.len() - 1 - brackets);
+        let start = r#"{"":"#.len() + field.name().len() + brackets;
+        let end = object.len() - 1 - brackets;
         // The object is empty if the value is zero.
         if let Some(value) = object.get(start..end) {
             self.begin_field(field, out);
@@ -249,15 +255,18 @@ impl OpenMessage {
     /// Writes what precedes a value: a comma, and the name unless the value continues a list.
     fn begin_field(&mut self, field: &FieldDescriptor, out: &mut Vec<u8>) {
         if field.is_list() && self.last.as_ref() == Some(field) {
-            return out.push(b',');
+            out.push(b',');
+            return;
         }
         debug_assert!(
             self.last.as_ref().is_none_or(|last| last.number() < field.number()),
             "{} is out of order",
             field.full_name()
         );
+
         self.end_field(out);
-        if self.last.replace(field.clone()).is_some() {
+        let previous = self.last.replace(field.clone());
+        if previous.is_some() {
             out.push(b',');
         }
         out.push(b'"');
@@ -272,7 +281,7 @@ impl OpenMessage {
     }
 }
 
-/// Returns the number of a field, the length up to its content, and the length of that.
+/// Returns the number of a field, the length of its head, and the length of its content.
 fn field_head(head: &[u8]) -> Option<(u32, usize, usize)> {
     let mut rest = head;
     let (number, wire_type) = decode_key(&mut rest).ok()?;
@@ -322,7 +331,7 @@ fn write_bytes(name: &[u8], bytes: &[u8], out: &mut Vec<u8>) {
 }
 
 fn base64_len(bytes: usize) -> usize {
-    bytes.div_ceil(3) * 4
+    bytes.div_ceil(BASE64_GROUP_BYTES) * 4
 }
 
 fn write_integer(name: &[u8], number: i64, out: &mut Vec<u8>) {

@@ -37,11 +37,13 @@ pub fn number<T: TryFrom<i128>>(value: &str) -> Option<T> {
     if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }
+
     let without_zeros = digits.trim_end_matches('0');
     let significant = without_zeros.trim_start_matches('0');
     if significant.is_empty() {
         return T::try_from(0).ok();
     }
+
     let zeros = i64::from(exponent.parse::<i32>().ok()?) + whole.len() as i64 - without_zeros.len() as i64;
     let zeros =
         u32::try_from(zeros).ok().filter(|zeros| significant.len() + *zeros as usize <= DIGITS_MAX)?;
@@ -62,9 +64,11 @@ pub fn bytes(value: &str) -> Option<Vec<u8>> {
         ]
     }
     static ENGINES: [[GeneralPurpose; 2]; 2] = [engines(&STANDARD), engines(&URL_SAFE)];
+
     let text = string(value)?;
     let is_url_safe = memchr::memchr2(b'-', b'_', text.as_bytes()).is_some();
-    let engine = &ENGINES[usize::from(is_url_safe)][usize::from(text.len().is_multiple_of(4))];
+    let expects_padding = text.len().is_multiple_of(4);
+    let engine = &ENGINES[usize::from(is_url_safe)][usize::from(expects_padding)];
     match text {
         // A line break is always escaped.
         Cow::Borrowed(text) => engine.decode(text).ok(),

@@ -7,6 +7,8 @@ use super::{Error, excerpt, invalid_character};
 
 /// Maximum nesting of objects and arrays, as in Go. It includes the values of unknown fields.
 const DEPTH_MAX: usize = 10_000;
+/// Number of characters of an unexpected token that an error repeats.
+const TOKEN_CHARS_MAX: usize = 64;
 
 /// Splits a body into JSON objects, which may be separated by white space.
 #[derive(Debug)]
@@ -54,6 +56,7 @@ impl Splitter {
                 Some(_) => return Err(not_an_object(&self.buffer)),
             }
         }
+
         let is_complete = self.scan()?;
         if self.scanned > self.limit_bytes {
             return Err(Error::TooLong(self.limit_bytes));
@@ -61,6 +64,7 @@ impl Splitter {
         if !is_complete {
             return Ok(None);
         }
+
         let object = self.buffer.split_to(std::mem::take(&mut self.scanned)).freeze();
         if self.buffer.len() <= object.len() {
             // The rest may stay for long, and must not keep the memory of the object.
@@ -77,10 +81,13 @@ impl Splitter {
                     self.scanned = self.buffer.len();
                     break;
                 };
-                self.is_in_string = rest[at] == b'\\';
-                self.scanned += at + 1 + usize::from(self.is_in_string);
+                // A backslash escapes the next byte, which is skipped. A quote ends the string.
+                let is_escape = rest[at] == b'\\';
+                self.is_in_string = is_escape;
+                self.scanned += at + 1 + usize::from(is_escape);
                 continue;
             }
+
             self.scanned += 1;
             match byte {
                 b'"' => self.is_in_string = true,
@@ -113,6 +120,6 @@ fn not_an_object(text: &[u8]) -> Error {
             return Error::Invalid(format!("{} looking for beginning of value", invalid_character(first)));
         }
     };
-    let token = excerpt(&String::from_utf8_lossy(token), 64);
+    let token = excerpt(&String::from_utf8_lossy(token), TOKEN_CHARS_MAX);
     Error::Invalid(format!("proto: syntax error (line 1:1): unexpected token {token}"))
 }

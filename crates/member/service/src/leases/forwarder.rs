@@ -18,10 +18,10 @@ use super::{KeepAlive, unanswered};
 
 /// Limit on the leases of a batch.
 pub const BATCH_MAX: usize = 8192;
-/// Limit on the batches on their way. There are several, so that one lost packet does not delay all renewals.
+/// Limit on the batches in flight. There are several, so that one lost packet does not delay all renewals.
 const BATCHES_MAX: usize = 16;
 
-/// The leases of one stream, and where their TTLs go.
+/// The lease IDs of one stream, and the channel for their TTLs.
 type Part = (Vec<i64>, oneshot::Sender<Vec<i64>>);
 
 /// Cheap to clone.
@@ -66,7 +66,9 @@ impl Forwarder {
             let Ok(ttls) = self.enqueue(unanswered(leases).map(|lease| lease.id).collect()).await else {
                 return;
             };
-            unanswered(leases).zip(ttls).for_each(|(lease, ttl)| lease.ttl = (ttl >= 0).then_some(ttl));
+            for (lease, ttl) in unanswered(leases).zip(ttls) {
+                lease.ttl = (ttl >= 0).then_some(ttl);
+            }
         }
 
         let renew = |(at, id): (usize, i64)| async move { Some((at, self.renew_one(id).await?)) };
@@ -75,7 +77,9 @@ impl Forwarder {
         );
         let mut renewals = stream::iter(left).map(renew).buffer_unordered(self.0.singles_max);
         while let Some(renewal) = renewals.next().await {
-            renewal.into_iter().for_each(|(at, ttl)| leases[at].ttl = Some(ttl));
+            if let Some((at, ttl)) = renewal {
+                leases[at].ttl = Some(ttl);
+            }
         }
     }
 
@@ -83,9 +87,10 @@ impl Forwarder {
     async fn renew_one(&self, id: i64) -> Option<i64> {
         let connection = self.0.singles.clone().acquire_owned().await;
         let forwarder = self.clone();
-        // The request outlives its caller. Under overload, each would otherwise be canceled, and take its connection with it.
+        // The request outlives its caller. Otherwise each request would be canceled under overload, and lose its connection.
         let renewal = tokio::spawn(async move {
-            let (_connection, engine) = (connection, &*forwarder.0.engine);
+            let _connection = connection;
+            let engine = &*forwarder.0.engine;
             let dialer = forwarder.dialer();
             let ask = |urls: Vec<String>| async move {
                 rpc_client::renew(dialer, &urls, id, engine.request_timeout()).await
@@ -106,8 +111,8 @@ impl Forwarder {
         self.ask_now(ask).await
     }
 
-    /// Gives up when another member leads, because the former one may hang. Losing sight of the leader is no reason: on a
-    /// lossy link, the request may get through before the heartbeats.
+    /// Sends a request without waiting for a permit. Gives up when another member leads, because the former leader may hang.
+    /// It does not give up while no leader is known: on a lossy link, the request may get through before the heartbeats.
     async fn ask_now<F: Future>(&self, ask: impl FnOnce(Vec<String>) -> F) -> Option<F::Output> {
         let mut changes = self.0.engine.leadership().subscribe();
         let asked = changes.borrow().leader;
@@ -172,7 +177,11 @@ impl Forwarder {
             count += ids.len();
             parts.push((ids, sender));
         }
-        queue.senders -= usize::from(parts.is_empty());
-        (!parts.is_empty()).then_some(parts)
+
+        if parts.is_empty() {
+            queue.senders -= 1;
+            return None;
+        }
+        Some(parts)
     }
 }

@@ -45,12 +45,16 @@ pub async fn renew_local(
 ) -> Result<(), Status> {
     let deadline = tokio::time::Instant::now() + engine.request_timeout();
     if let Some(confirmation) = confirmation {
-        unanswered(leases).for_each(|lease| _ = renew(engine, lease, confirmation));
+        for lease in unanswered(leases) {
+            let _ = renew(engine, lease, confirmation);
+        }
     }
+
     while unanswered(leases).next().is_some() && engine.linearize_as_leader().await? {
         if tokio::time::Instant::now() >= deadline {
             return Err(status::TIMEOUT);
         }
+
         let mut checkpointed = Vec::new();
         for lease in unanswered(leases) {
             match renew(engine, lease, Confirmation::Applied) {
@@ -65,7 +69,9 @@ pub async fn renew_local(
         }
         let mut clearing =
             stream::iter(checkpointed).map(|id| clear_checkpoint(engine, id)).buffer_unordered(CLEARING_MAX);
-        while clearing.next().await.transpose()?.is_some() {}
+        while let Some(cleared) = clearing.next().await {
+            cleared?;
+        }
     }
     Ok(())
 }

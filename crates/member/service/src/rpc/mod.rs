@@ -44,6 +44,10 @@ use steps::{intercept, login, steer};
 pub const STREAM_AHEAD_MAX: usize = 4;
 /// Number of bytes by which a gRPC message may exceed `--max-request-bytes`.
 pub const GRPC_OVERHEAD_BYTES: usize = 512 * 1024;
+/// Longer timeouts of clients are shortened to one year.
+const TIMEOUT_MAX: Duration = Duration::from_secs(86_400 * 365);
+/// Pause before a member with wrong data refuses a stream, because Go's client opens the stream again at once.
+const REFUSAL_PAUSE: Duration = Duration::from_millis(100);
 
 /// A gRPC call.
 #[derive(Clone)]
@@ -71,7 +75,7 @@ pub struct Call {
 }
 
 impl Call {
-    /// Runs a long `read` on a background thread, when it is its turn.
+    /// Runs a long `read` on a background thread, after it has waited in the queue of its flow.
     async fn long_read<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Cancellation) -> T + Send + 'static,
@@ -138,7 +142,9 @@ impl ResolvedMethod {
             .map_err(|(http, status)| Box::new(StreamResponse::Rejected(http, status)))?;
         let path = path_of(head);
         let method = Method::of_path(path).ok_or_else(|| Box::new(StreamResponse::Status(unknown(path))))?;
-        let (handler, stats) = (handler(method), MethodStats::new(member.stats(), method));
+
+        let handler = handler(method);
+        let stats = MethodStats::new(member.stats(), method);
         let conditions = intercept::Conditions::for_call(method, &head.fields, &stats);
         let is_compressed = head.fields.get("grpc-encoding").is_some_and(|encoding| encoding == gzip::NAME);
         let audit = member.audit.as_ref().and_then(|audit| audit.method(path));
@@ -183,6 +189,7 @@ pub fn serve(
     };
     // Another call may have cached the same value already.
     let _ = head.extension.set(resolved.clone());
+
     let Some(span) = resolved.trace.as_ref().and_then(|trace| trace.begin(&client.local)) else {
         return start(member, head, body, client, resolved, Span::NONE);
     };
@@ -196,7 +203,8 @@ pub fn serve(
     }))
 }
 
-/// Starts a call, as soon as an early election is over if it needs that, and the audit log can record it.
+/// Starts a call. The call first waits while the member starts, for an early election if it needs a leader, and until the
+/// audit log can record it.
 fn start(
     member: &Arc<Member>,
     head: Arc<Head>,
@@ -206,18 +214,21 @@ fn start(
     span: Span,
 ) -> StreamResponseFuture {
     let meter = Meter::new(resolved.stats.start_call(), resolved.caller.clone(), resolved.is_bidi);
-    let deadline = resolved.timeout.map(|t| Instant::now() + t.min(Duration::from_secs(86_400 * 365)));
+    let deadline = resolved.timeout.map(|timeout| Instant::now() + timeout.min(TIMEOUT_MAX));
     let is_blocked = resolved.audit.as_ref().is_some_and(|audit| audit.is_blocked());
     let awaits_leader = resolved.conditions.as_ref().is_ok_and(|conditions| conditions.must_wait(member));
     if !is_blocked && !awaits_leader && !member.leadership().is_starting() {
         return run(member, head, body, client, resolved, (meter, span), deadline);
     }
-    let (member, client) = (member.clone(), client.clone());
+
+    let member = member.clone();
+    let client = client.clone();
     Box::pin(async move {
         if let Err(status) = steer::wait_started(&member, &head, &client, deadline).await {
             meter.end(status.code, meter.stats.started_at().elapsed());
             return steer::response(&head, client.uses_gateway, status);
         }
+
         let timeout = Instant::now() + member.request_timeout();
         let until = deadline.map_or(timeout, |deadline| deadline.min(timeout));
         if awaits_leader {
@@ -229,6 +240,7 @@ fn start(
             meter.end(status.code, meter.stats.started_at().elapsed());
             return StreamResponse::Status(status);
         }
+
         run(&member, head, body, &client, resolved, (meter, span), deadline).await
     })
 }
@@ -243,12 +255,14 @@ fn run(
     (meter, span): (Arc<Meter>, Span),
     deadline: Option<Instant>,
 ) -> StreamResponseFuture {
-    let (remote, uses_gateway) = (client.remote, client.uses_gateway);
+    let remote = client.remote;
+    let uses_gateway = client.uses_gateway;
     let audited = resolved
         .audit
         .as_ref()
         .map(|audit| audit.begin(client, meter.stats.started_at()))
         .unwrap_or_default();
+
     let admitted = resolved.conditions.as_ref().map_err(Status::clone).and_then(|conditions| {
         conditions.admit(member).or_else(|unmet| steer::not_admitted(member, &head, client, deadline, unmet))
     });
@@ -256,19 +270,20 @@ fn run(
         let took = meter.stats.started_at().elapsed();
         meter.end(status.code, took);
         audited.end(status.code, None, took);
-        // Go's client opens a refused stream again at once.
         let pauses = resolved.is_bidi && member.database().is_wrong();
         return Box::pin(async move {
             if pauses {
-                tokio::time::sleep(Duration::from_millis(100)).await;
+                tokio::time::sleep(REFUSAL_PAUSE).await;
             }
             steer::response(&head, uses_gateway, status)
         });
     }
+
     let mut messages = Messages::new(body, message_limit(member), meter.clone());
     if resolved.is_compressed {
         messages = messages.with_gzip(decompressor(member.clone(), remote));
     }
+
     let is_compressed = resolved.is_compressed;
     let warn_after = member.config().warning_unary_request_duration;
     let call = Call {
@@ -283,6 +298,7 @@ fn run(
         audited: audited.clone(),
         span,
     };
+
     let end = move |response: StreamResponse| {
         let took = meter.stats.started_at().elapsed();
         match &response {
@@ -299,9 +315,11 @@ fn run(
                 audited.end(Code::Ok, Some(body), took);
             }
         }
+
         if took > warn_after && !warn_after.is_zero() {
             meter.log_slow(path_of(&head), took);
         }
+
         match response {
             StreamResponse::Body(body) if is_compressed => {
                 StreamResponse::CompressibleBody(body.compress_with(gzip::compress))
@@ -310,6 +328,7 @@ fn run(
             response => response,
         }
     };
+
     let work = (resolved.handler)(call, messages);
     let work = if resolved.is_movable { engine::movable(work).left_future() } else { work.right_future() };
     match deadline {
@@ -361,8 +380,8 @@ fn decompressor(member: Arc<Member>, remote: Remote) -> Decompressor {
     Box::new(move |compressed, limit| {
         let member = member.clone();
         Box::pin(async move {
-            let (background, decompress) =
-                (member.background(), move |_: &_| gzip::decompress(&compressed, limit));
+            let background = member.background();
+            let decompress = move |_: &_| gzip::decompress(&compressed, limit);
             background.run_for(Some(remote), &background.reads, decompress).await.ok_or(status::CANCELED)?
         })
     })

@@ -24,6 +24,7 @@ use crate::audit::{AuditedCall, Describe};
 use crate::member::Member;
 use crate::trace::Span;
 use crate::traffic::Meter;
+
 /// Runs a unary handler.
 pub(super) fn unary<Q, A, F, W>(call: Call, messages: Messages, handler: F) -> StreamResponseFuture
 where
@@ -47,6 +48,7 @@ where
                 reply(response.await, &meter)
             });
         }
+
         match frame::decode_unary::<Q>(&bytes) {
             Ok(request) => {
                 call.audited.describe(&request);
@@ -138,20 +140,23 @@ where
         Ok(request) => request,
         Err(status) => return not_received(&call, status),
     };
+
     call.audited.describe(&request);
     if let Some(refusal) = steer::refusal(&call, &request)
         && let Err(status) = refusal.await
     {
         return StreamResponse::Status(status);
     }
+
     let (sink, mut source) = mpsc::channel(STREAM_AHEAD_MAX);
     let work = handler(call.clone(), request, sink.clone());
-    if path_of(&call.head) != Method::KvRangeStream.info().path
-        || !steer::is_movable(Method::KvRangeStream, &call.head, call.uses_gateway)
-    {
+    let is_movable = path_of(&call.head) == Method::KvRangeStream.info().path
+        && steer::is_movable(Method::KvRangeStream, &call.head, call.uses_gateway);
+    if !is_movable {
         spawn_stream(sink, call.clone(), work);
         return StreamResponse::Body(Body::from_channel(source, call.meter));
     }
+
     spawn_stream(sink, call.clone(), engine::movable(work));
     // A read that waits for a quorum can only be refused until the headers are sent.
     let mut first = source.recv().await;
@@ -161,6 +166,7 @@ where
     {
         return refusal;
     }
+
     let all = move |cx: &mut Context<'_>| {
         if first.is_some() { Poll::Ready(first.take()) } else { source.poll_recv(cx) }
     };
@@ -179,6 +185,7 @@ where
     if steer::refuses_watch(&call) {
         return Box::pin(ready(StreamResponse::Status(status::SICK)));
     }
+
     call.login = login::Login::begin(&call);
     let mut login = OptionFuture::from(call.login.as_ref().map(|login| login.session.clone())).fuse();
     let mut eviction = steer::eviction(&call);
@@ -188,6 +195,7 @@ where
     let mut limit = is_limited.then(|| Box::pin(limit(call.clone())));
     let is_watch = path_of(&call.head) == Method::Watch.info().path;
     let mut handler = begin(call, messages);
+
     let source = move |cx: &mut Context<'_>| {
         let _ = login.poll_unpin(cx);
         // Check the limit first, because a busy handler may never be pending.
@@ -196,10 +204,12 @@ where
             (Poll::Pending, Some(limit)) => limit.as_mut().poll(cx),
             (Poll::Pending, None) => Poll::Pending,
         };
+
         let mut next = match limit_reached {
             Poll::Ready(status) => Some(Err(status)),
             Poll::Pending => ready!(handler(cx)),
         };
+
         match &next {
             Some(Ok(_)) => {}
             Some(Err(status)) => end.set(Some(status)),
@@ -240,7 +250,8 @@ struct StreamEnd {
 
 impl StreamEnd {
     fn of(call: &Call) -> StreamEnd {
-        let (audited, span) = (call.audited.clone(), call.span.clone());
+        let audited = call.audited.clone();
+        let span = call.span.clone();
         StreamEnd { meter: call.meter.clone(), audited, span, code: Code::Canceled }
     }
 
@@ -248,7 +259,9 @@ impl StreamEnd {
     fn set(&mut self, error: Option<&Status>) {
         self.code = error.map_or(Code::Ok, |status| status.code);
         self.span.end_call(error);
-        error.inspect(|error| report_limit(&self.meter, error));
+        if let Some(error) = error {
+            report_limit(&self.meter, error);
+        }
     }
 }
 
@@ -267,13 +280,15 @@ where
 {
     tokio::spawn(async move {
         let mut end = StreamEnd::of(&call);
-        let (member, method) = (call.member.clone(), Method::of_path(path_of(&call.head)));
+        let member = call.member.clone();
+        let method = Method::of_path(path_of(&call.head));
         let ended = tokio::select! {
             () = member.wait_wrong(), if method.is_some_and(intercept::needs_right_data) => Err(status::WRONG_DATA),
             ended = work => ended,
             () = sink.closed() => Err(status::CANCELED),
             status = limit(call) => Err(status),
         };
+
         end.set(ended.as_ref().err());
         drop(end);
         if let Err(status) = ended {

@@ -85,10 +85,12 @@ impl Jwt {
             log::error!("problem loading JWT options", "error" = error);
             INVALID_OPTIONS
         })?;
+
         let unknown: Vec<_> = options.keys().filter(|name| !OPTION_NAMES.contains(name)).collect();
         if !unknown.is_empty() {
             log::warning!("unknown JWT options", "keys" = log::Value::list(unknown));
         }
+
         let (signing_key, verifying_key) = settings.keys()?;
         Ok(Jwt {
             signing_key,
@@ -118,6 +120,7 @@ impl Jwt {
                 })
             })?
             .claims;
+
         let now = since_epoch(now).as_secs_f64();
         if time(&claims.exp)?.is_some_and(|end| now >= end) {
             return Err(Refusal::Invalid("token has invalid claims: token is expired"));
@@ -125,6 +128,7 @@ impl Jwt {
         if time(&claims.nbf)?.is_some_and(|start| now < start) {
             return Err(Refusal::Invalid("token has invalid claims: token is not valid yet"));
         }
+
         let user = claims.username.as_str().ok_or(Refusal::NoUser)?.to_owned();
         let revision = claims.revision.as_f64().ok_or(Refusal::NoRevision)?;
         // The cast saturates. A revision out of range then fails the permission check like any other wrong one.
@@ -184,10 +188,13 @@ impl Settings {
                 std::fs::read(path).map_err(|error| format!("open {path}: {}", golang::io_error(&error)))
             }
         };
+
         let ttl = text("ttl").map_or(Ok(TTL), golang::parse_duration)?;
-        let (public, private) = (file("pub-key")?, file("priv-key")?);
+        let public = file("pub-key")?;
+        let private = file("priv-key")?;
         let method = text("sign-method").and_then(|name| name.parse().ok());
         let method: Algorithm = method.ok_or("auth: invalid auth signature method")?;
+
         let [public, private] = [public, private].map(|file| match method.family() {
             // A secret is used as it is, even if it looks like PEM.
             AlgorithmFamily::Hmac => file,
@@ -204,6 +211,7 @@ impl Settings {
             [] => None,
             pem => Some(private_key(self.method, pem).ok_or_else(|| invalid_key("private"))?),
         };
+
         let derived = match &signing_key {
             None => None,
             Some(key) => {
@@ -213,6 +221,7 @@ impl Settings {
                 })?)
             }
         };
+
         let given = match self.public.as_slice() {
             [] => None,
             // HMAC has a shared secret instead of a public key.
@@ -222,6 +231,7 @@ impl Settings {
         if family == AlgorithmFamily::Rsa && rsa_bits(&self.public).is_some_and(|bits| bits < RSA_BITS_MIN) {
             return Err(RSA_TOO_SHORT.into());
         }
+
         let jwk = match (derived, given) {
             (None, None) => return Err("auth: missing key data".into()),
             (Some(derived), Some(given)) if derived.algorithm != given.algorithm => {

@@ -1,7 +1,7 @@
 //! Checks passwords, and remembers those that were right, so that a repeated login needs no hash.
 //!
-//! The memory has a digest of each password under a random key of this process. It is found by the stored hash, so a new
-//! password makes it useless.
+//! The cache has a digest of each password under a random key of this process. A digest is found by the stored hash, so it
+//! no longer matches after the password is changed.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -40,12 +40,13 @@ impl Passwords {
 
     /// Returns whether `password` has the bcrypt hash `stored`. Blocks for a whole hash, unless it is remembered.
     ///
-    /// The caller must hold a place for a hash until the end. Otherwise a guesser could leave as soon as the memory has
-    /// not answered, and would pay nothing.
+    /// The caller must hold its slot for hashing until this call returns. Otherwise an attacker could cancel each guess as
+    /// soon as it misses the cache, and would never wait for a hash.
     pub fn verify(&self, password: &str, stored: &str) -> bool {
         if self.recall(password, stored, Instant::now()) {
             return true;
         }
+
         let is_right = bcrypt::verify(password, stored).unwrap_or(false);
         let mut state = self.state.lock();
         if is_right && state.digests.len() < DIGESTS_MAX {
@@ -65,7 +66,8 @@ impl Passwords {
 
         let mut state = self.state.lock();
         if now.saturating_duration_since(state.second_start) >= Duration::from_secs(1) {
-            (state.second_start, state.cheap_logins) = (now, 0);
+            state.second_start = now;
+            state.cheap_logins = 0;
         }
         state.cheap_logins += 1;
         state.cheap_logins <= CHEAP_LOGINS_MAX

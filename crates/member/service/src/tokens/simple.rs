@@ -13,6 +13,9 @@ use super::AuthInfo;
 const PREFIX_LETTERS: usize = 16;
 /// Time within which the entry that created a token must be applied here.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(7);
+/// Number of stored tokens that are checked for their expiry when one is added. More are checked than added, so expired
+/// tokens cannot pile up.
+const CHECKS_PER_GRANT: usize = 3;
 
 /// Longer lifetimes are shortened to this, so that the expiry time does not overflow `Instant`.
 const TTL_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);
@@ -38,8 +41,10 @@ impl Table {
             let Some(prefix) = self.rotation.pop_front() else { return };
             if self.tokens.get(&prefix).is_some_and(|token| token.expires > now) {
                 self.rotation.push_back(prefix);
-            } else if let Some(token) = self.tokens.remove(&prefix) {
-                self.by_user.entry(token.user).and_modify(|own| _ = own.remove(&prefix));
+            } else if let Some(token) = self.tokens.remove(&prefix)
+                && let Some(prefixes) = self.by_user.get_mut(&token.user)
+            {
+                prefixes.remove(&prefix);
             }
         }
     }
@@ -63,10 +68,10 @@ impl Simple {
         let Some((prefix, _)) = token.split_once('.').filter(|(prefix, _)| !prefix.is_empty()) else {
             return;
         };
+
         let now = Instant::now();
         let mut table = self.table.lock();
-        // More tokens are checked than added, so expired ones cannot pile up.
-        table.remove_expired(3, now);
+        table.remove_expired(CHECKS_PER_GRANT, now);
         table.rotation.push_back(prefix.to_owned());
         table.by_user.entry(user.to_owned()).or_default().insert(prefix.to_owned());
         table.tokens.insert(prefix.to_owned(), Token { user: user.to_owned(), expires: now + self.ttl });
@@ -98,7 +103,7 @@ impl Simple {
     /// Returns the user whom a token authenticates. Waits until the entry that created the token is applied here. The
     /// suffix of the token is the index before that entry; in etcd 3.5.1, it is the index of the entry itself.
     ///
-    /// A restore counts the entries anew, so the index of an older token may never come. The wait therefore also ends if
+    /// A restore resets the log index, so the index of an older token may never be reached. The wait therefore also ends if
     /// `caught_up` confirms that all committed entries are applied.
     pub async fn resolve(
         &self,
@@ -109,6 +114,7 @@ impl Simple {
     ) -> Option<AuthInfo> {
         let (prefix, suffix) = token.split_once('.')?;
         let index: u64 = suffix.parse().ok()?;
+
         let created = async {
             applied.wait_for_index(index).await;
             if !self.table.lock().tokens.contains_key(prefix) {
@@ -120,6 +126,7 @@ impl Simple {
             created = tokio::time::timeout(APPLY_TIMEOUT, created) => created.ok()?,
             true = caught_up => {}
         }
+
         // Read only now, because the applied entries may have changed the auth revision.
         let revision = auth_revision();
         let mut table = self.table.lock();

@@ -29,16 +29,18 @@ pub fn start(config: &Tracing) -> Result<SdkTracerProvider, Box<dyn Error>> {
     let otlp = match client(&runtime, &config.address) {
         Ok(otlp) => otlp,
         Err(error) => {
-            // Dropping a runtime blocks, which the caller must not.
+            // Dropping a runtime blocks, and the caller must not block.
             runtime.shutdown_background();
             return Err(error);
         }
     };
+
     let instance = Some(config.instance_id.clone()).filter(|id| !id.is_empty());
     let resource = Resource::builder_empty()
         .with_detector(Box::new(EnvResourceDetector::new()))
         .with_service_name(config.service_name.clone())
         .with_attributes(instance.map(|id| KeyValue::new("service.instance.id", id)));
+
     let exporter = Exporter { otlp, runtime, address: config.address.clone(), is_failing: false.into() };
     // Only spans that are sampled reach the SDK.
     let provider = SdkTracerProvider::builder().with_sampler(Sampler::AlwaysOn);
@@ -90,7 +92,8 @@ struct Exporter {
 impl SpanExporter for Exporter {
     async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
         let result = self.runtime.block_on(self.otlp.export(batch));
-        match (&result, self.is_failing.swap(result.is_err(), Ordering::Relaxed)) {
+        let was_failing = self.is_failing.swap(result.is_err(), Ordering::Relaxed);
+        match (&result, was_failing) {
             (Err(error), false) => log::warning!(
                 "failed to export traces; spans are dropped until the collector takes them",
                 "address" = &self.address,

@@ -64,6 +64,7 @@ impl Tracer {
                 );
             })
             .ok()?;
+
         log::debug!(
             "distributed tracing enabled",
             "address" = &config.address,
@@ -72,6 +73,7 @@ impl Tracer {
             "sampling-rate" = config.sampling_rate
         );
         log::info!("distributed tracing setup enabled");
+
         let calls = InstrumentationScope::builder(CALL_SCOPE).with_version(CALL_SCOPE_VERSION).build();
         Some(Arc::new(Tracer {
             calls: provider.tracer_with_scope(calls),
@@ -114,7 +116,7 @@ impl Tracer {
 
     fn request_span(self: &Arc<Tracer>, name: &'static str, with: Vec<KeyValue>, parent: &Context) -> Span {
         let span = self.requests.span_builder(name).with_attributes(with);
-        Span::sampled(self, span.start_with_context(&self.requests, parent), false)
+        Span::sampled(self, span.start_with_context(&self.requests, parent), Scope::Request)
     }
 }
 
@@ -147,6 +149,7 @@ impl TracedMethod {
             Some(parent) => Context::new().with_remote_span_context(parent.clone()),
             None => self.tracer.samples_new_trace().then(Context::new)?,
         };
+
         let address = local.parse::<std::net::SocketAddr>().ok();
         let host =
             address.map_or_else(|| local.to_owned(), |address| address.ip().to_canonical().to_string());
@@ -156,9 +159,10 @@ impl TracedMethod {
             KeyValue::new("server.address", host),
         ];
         attributes.extend(address.map(|address| KeyValue::new("server.port", i64::from(address.port()))));
+
         let calls = &self.tracer.calls;
         let span = calls.span_builder(self.name).with_kind(SpanKind::Server).with_attributes(attributes);
-        Some(Span::sampled(&self.tracer, span.start_with_context(calls, &parent), true))
+        Some(Span::sampled(&self.tracer, span.start_with_context(calls, &parent), Scope::Call))
     }
 }
 
@@ -169,15 +173,22 @@ pub struct Span(Option<Arc<SampledSpan>>);
 struct SampledSpan {
     tracer: Arc<Tracer>,
     span: Mutex<sdk::Span>,
-    is_call: bool,
+    scope: Scope,
+}
+
+/// What a span covers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    Call,
+    Request,
 }
 
 impl Span {
     /// The span of everything that is not sampled.
     pub const NONE: Span = Span(None);
 
-    fn sampled(tracer: &Arc<Tracer>, span: sdk::Span, is_call: bool) -> Span {
-        Span(Some(Arc::new(SampledSpan { tracer: tracer.clone(), span: Mutex::new(span), is_call })))
+    fn sampled(tracer: &Arc<Tracer>, span: sdk::Span, scope: Scope) -> Span {
+        Span(Some(Arc::new(SampledSpan { tracer: tracer.clone(), span: Mutex::new(span), scope })))
     }
 
     /// Begins the span of a request within this span.
@@ -240,7 +251,7 @@ impl SampledSpan {
 impl Drop for SampledSpan {
     fn drop(&mut self) {
         // A call that is dropped before its end was canceled by the client.
-        if self.is_call {
+        if self.scope == Scope::Call {
             self.end_call(Some(&engine::status::CANCELED));
         }
     }

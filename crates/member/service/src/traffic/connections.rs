@@ -20,6 +20,7 @@ pub fn report(engine: &Engine, asking: Remote) -> Report {
         };
         let mut clients = tracker.get().map(|tracker| tracker.clients()).unwrap_or_default();
         clients.retain(|(client, _)| client.remote != asking);
+
         let files = engine.config().tls_files(side);
         let own = tls::own_certificate(files);
         Port {

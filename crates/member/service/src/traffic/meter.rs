@@ -21,9 +21,10 @@ use super::{EventLoop, Traffic};
 pub(super) const NAME_CHARS_MAX: usize = 128;
 /// A longer list of events is attributed to prefixes by a sample of this size.
 const EVENT_SAMPLES: usize = 8;
-/// In each period, this many calls of an event loop count for their key. After that, one stands for several. Their number
-/// is a prime, so that a client that takes its keys in turn does not always hit the same one.
+/// In each period, this many calls of an event loop count for their key. Later calls are sampled.
 const EXACT_CALLS: u64 = 256;
+/// Number of calls for which one sample stands. It is a prime, so that the samples of a client that cycles through its keys
+/// do not always hit the same key.
 const CALLS_PER_SAMPLE: u64 = 61;
 
 /// A client and a method. The calls of a connection that have the same headers, and thus the same user, share it.
@@ -43,9 +44,12 @@ pub struct Caller {
 impl Caller {
     pub fn new(traffic: &Traffic, client: &Client, method: &'static str) -> Caller {
         let event_loop = traffic.loops[engine::current_event_loop() % traffic.loops.len()].clone();
-        let (remote, certificate) = (client.remote, client.certificate.clone());
+        let remote = client.remote;
+        let certificate = client.certificate.clone();
         let name = certificate.as_ref().map_or("", |certificate| &certificate.common_name);
-        let (id, method) = (event_loop.hash((remote.ip(), name)), (event_loop.hash(method), method));
+        let id = event_loop.hash((remote.ip(), name));
+        let method = (event_loop.hash(method), method);
+
         Caller {
             event_loop,
             remote,
@@ -79,9 +83,11 @@ impl Caller {
         let tables = &mut *self.event_loop.tables.lock();
         tables.clients.add(self.id(), counts, || self.name());
         tables.methods.add(self.method.0, counts, || name_of(self.method.1.as_bytes()));
+
         let Some(key) = key else { return };
         let prefix = usage::prefix_of(key);
         tables.prefixes.add(self.event_loop.hash(prefix), counts, || name_of(prefix));
+
         tables.keyed_calls += 1;
         if tables.keyed_calls <= EXACT_CALLS || tables.keyed_calls.is_multiple_of(CALLS_PER_SAMPLE) {
             self.count_sample(tables, &key[..key.len().min(PREFIX_BYTES_MAX)], counts);
@@ -92,7 +98,9 @@ impl Caller {
     fn count_sample(&self, tables: &mut super::Tables, key: &[u8], sample: &Counts) {
         let mut counts = *sample;
         if tables.keyed_calls > EXACT_CALLS {
-            (1..CALLS_PER_SAMPLE).for_each(|_| counts.add(sample));
+            for _ in 1..CALLS_PER_SAMPLE {
+                counts.add(sample);
+            }
         }
         tables.keys.add(self.event_loop.hash(key), &counts, || name_of(key));
         if let Some(namespace) = usage::namespace_of_key(key) {
@@ -198,6 +206,7 @@ impl Meter {
             Some(slow) => (slow.summary, slow.operation_count),
             None => (key().unwrap_or_default(), 0),
         };
+
         let size = CallSize {
             request_count,
             // The size of a login would reveal the length of its password.
@@ -222,7 +231,8 @@ impl Meter {
 
     /// Attributes the call to `key` and its prefix.
     pub fn set_key(&self, key: &[u8]) {
-        let (prefix, mut own) = (&key[..key.len().min(PREFIX_BYTES_MAX)], self.prefix.lock());
+        let prefix = &key[..key.len().min(PREFIX_BYTES_MAX)];
+        let mut own = self.prefix.lock();
         own.bytes[..prefix.len()].copy_from_slice(prefix);
         own.len = Some(prefix.len());
     }
@@ -272,7 +282,8 @@ impl Meter {
     #[inline]
     pub fn end(&self, code: Code, took: Duration) {
         self.stats.count_handled(code as u8);
-        self.has_failed.store(code != Code::Ok && !(self.is_bidi && code == Code::Canceled), Relaxed);
+        let is_usual_end = self.is_bidi && code == Code::Canceled;
+        self.has_failed.store(code != Code::Ok && !is_usual_end, Relaxed);
         self.took_us.store(micros(took), Relaxed);
     }
 }

@@ -58,7 +58,9 @@ impl EventLoop {
 
 impl Traffic {
     pub fn new(config: &Config) -> Traffic {
-        let (budgets, count, seed) = (Budgets::new(config), config.event_loops.max(1), rand::random());
+        let budgets = Budgets::new(config);
+        let count = config.event_loops.max(1);
+        let seed = rand::random();
         let event_loop = |_| EventLoop {
             hasher: FixedState::with_seed(seed),
             tables: Mutex::default(),
@@ -76,6 +78,7 @@ impl Traffic {
         loop {
             tokio::time::sleep(PERIOD).await;
             self.writes.advance();
+
             let mut starts = self.starts.lock();
             starts.rotate_right(1);
             starts[0] = Instant::now();
@@ -83,7 +86,9 @@ impl Traffic {
                 let Tables { clients, prefixes, methods, namespaces, keys, keyed_calls } =
                     &mut *event_loop.tables.lock();
                 *keyed_calls = 0;
-                [clients, prefixes, methods, namespaces, keys].into_iter().for_each(Table::advance);
+                for table in [clients, prefixes, methods, namespaces, keys] {
+                    table.advance();
+                }
             }
         }
     }
@@ -93,7 +98,9 @@ impl Traffic {
         let starts = self.starts.lock();
         let rows = |table: fn(&Tables) -> &Table| {
             let mut rows = Vec::new();
-            self.loops.iter().for_each(|event_loop| rows.extend(table(&event_loop.tables.lock()).rows()));
+            for event_loop in &self.loops {
+                rows.extend(table(&event_loop.tables.lock()).rows());
+            }
             usage::merge(rows).into_iter().take(ROWS_MAX).collect()
         };
         Report {

@@ -1,8 +1,8 @@
 //! Shares an event loop between readers.
 //!
-//! A loop gives each connection a turn, so many connections would win. Responses therefore pass a gate that frees a
-//! fixed number of bytes in each round of the loop. An idle loop makes its rounds in microseconds: nobody waits unless it
-//! is busy, and a client that does not read holds nothing.
+//! An event loop serves its connections in turn, so a client with many connections would get the largest share. Responses
+//! therefore pass a gate that frees a fixed number of bytes in each round of the loop. An idle loop makes its rounds in
+//! microseconds, so responses only wait while the loop is busy. A client that does not read holds no part of the gate.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -29,7 +29,7 @@ pub(super) struct Responses {
     long: Arc<Pacer>,
 }
 
-/// Only its event loop uses it.
+/// A gate that is freed once in each round. Only its own event loop uses it.
 struct Pacer {
     gate: Gate,
     counts_rounds: AtomicBool,
@@ -63,7 +63,7 @@ impl Pacer {
 }
 
 impl Meter {
-    /// Returns what a response has to wait for, during which it takes `memory_bytes`.
+    /// Returns a future if the response has to wait for its turn. The response takes `memory_bytes` during the wait.
     #[inline]
     pub fn turn_to_respond(&self, len_bytes: usize, memory_bytes: usize) -> Option<BoxFuture<'_, ()>> {
         let Responses { short, long } = &self.caller.event_loop.responses;
@@ -76,6 +76,7 @@ impl Meter {
         if used.is_some() {
             return None;
         }
+
         let ticket =
             pacer.gate.enter(self.flow(), Demand { cost, bytes: CALL_BYTES + memory_bytes as u64 }).err()?;
         self.count_delay();

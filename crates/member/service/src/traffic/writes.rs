@@ -70,7 +70,7 @@ impl Writes {
     }
 
     /// Returns whether clients have recently left during their writes. Keeping a turn beyond its call costs a copy of each
-    /// request, which is saved until then.
+    /// request, so writes only do that after such a cancellation.
     #[inline]
     pub fn are_being_canceled(&self) -> bool {
         self.canceling_periods.load(Relaxed) > 0
@@ -139,9 +139,15 @@ impl Turn<'_> {
     #[inline]
     pub fn end(mut self, engine: &Engine, has_succeeded: bool) {
         self.has_ended = true;
-        let (&Turn { writes, cost, start: Some(start), .. }, true) = (&self, has_succeeded) else { return };
+
+        if !has_succeeded {
+            return;
+        }
+        let Some(start) = self.start else { return };
+
+        let writes = self.writes;
         let is_behind = engine.leadership().commit_index() > engine.applied().index() + BEHIND_ENTRIES;
-        let window = writes.window.lock().observe(cost, start, writes.epoch.elapsed(), is_behind);
+        let window = writes.window.lock().observe(self.cost, start, writes.epoch.elapsed(), is_behind);
         writes.set_window(window);
     }
 }

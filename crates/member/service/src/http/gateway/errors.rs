@@ -25,12 +25,14 @@ impl ErrorFormat {
         }
     }
 
-    /// Returns the response for an error, in the form of a stream or of a unary call.
-    pub fn response(self, status: &Status, is_stream: bool) -> Response<Body> {
+    /// Returns the response for a stream that fails before its first message.
+    pub fn stream_response(self, status: &Status) -> Response<Body> {
+        typed_response(self.http_status(status.code), JSON, self.line(status))
+    }
+
+    /// Returns the response for a unary call that fails, or for a call that has not begun.
+    pub fn response(self, status: &Status) -> Response<Body> {
         let code = self.http_status(status.code);
-        if is_stream {
-            return typed_response(code, JSON, self.line(status));
-        }
         let mut response = typed_response(code, JSON, self.object(status));
         if status.code == Code::Unauthenticated
             && let Ok(reason) = HeaderValue::from_bytes(status.message.as_bytes())
@@ -45,7 +47,7 @@ impl ErrorFormat {
         let text = reason.canonical_reason().unwrap_or_default();
         match self {
             ErrorFormat::V3_5 => typed_response(reason, "text/plain; charset=utf-8", format!("{text}\n")),
-            ErrorFormat::Current => self.response(&Status::from_static(code, text), false),
+            ErrorFormat::Current => self.response(&Status::from_static(code, text)),
         }
     }
 

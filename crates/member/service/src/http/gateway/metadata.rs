@@ -37,7 +37,7 @@ pub fn of(headers: &HeaderMap, deadline: Option<Instant>) -> HeaderMap {
     let mut fields = HeaderMap::new();
     for (name, value) in headers {
         let name = match name.as_str().strip_prefix("grpc-metadata-") {
-            // These belong to the protocol.
+            // Names with this prefix are reserved for the protocol.
             Some(name) if name.starts_with("grpc-") => None,
             Some(name) => HeaderName::try_from(name).ok(),
             None => (name == header::AUTHORIZATION).then_some(header::AUTHORIZATION),
@@ -48,6 +48,8 @@ pub fn of(headers: &HeaderMap, deadline: Option<Instant>) -> HeaderMap {
         }
     }
     let _ = fields.try_insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+
+    // A `grpc-timeout` has at most eight digits, so only a short time fits in microseconds.
     let left = deadline.map(|at| at.saturating_duration_since(Instant::now()));
     let left = left.map(|left| match left.as_millis() {
         0..100_000 => format!("{}u", left.as_micros()),

@@ -65,6 +65,7 @@ pub async fn serve(
 ) -> Response<Body> {
     let errors = ErrorFormat::of(member);
     let (head, body) = request.into_parts();
+
     let Some(method) = Method::of_route(path) else {
         return errors.no_route(StatusCode::NOT_FOUND, Code::NotFound);
     };
@@ -74,17 +75,20 @@ pub async fn serve(
     if !metadata::is_post(&head) {
         return errors.no_route(StatusCode::METHOD_NOT_ALLOWED, Code::Unimplemented);
     }
+
     let mut ignored = Ignored::default();
     let call = start_call(member, method, &head.headers, body, client, input_end, &mut ignored);
     let mut response = match call.await {
         Ok(responses) => respond(responses, &ignored, errors).await,
-        Err(status) => errors.response(&status, false),
+        Err(status) => errors.response(&status),
     };
+
     if let Some(connection) = upgrade.filter(|_| one_chunk::is_needed(&head.headers))
         && let Some(length) = one_chunk::length(&response)
     {
         return one_chunk::send(connection, length, response.into_body()).await;
     }
+
     if !ignored.is_empty()
         && let Ok(names) = HeaderValue::try_from(ignored.to_string())
     {
@@ -108,11 +112,13 @@ async fn start_call(
     let count_failure = |_: &Status| {
         Caller::new(&member.traffic, client, rpc::method_name(method)).count_page(0, true, Duration::ZERO);
     };
+
     let length = headers.get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
     let Input { messages, refusal, memory } = Requests::new(member, method, body, length, client)
         .into_input(ignored)
         .await
         .inspect_err(count_failure)?;
+
     // All calls share `--max-concurrent-streams`, as they share one connection in Go etcd.
     let free_stream = unless_ended(&input_end, member.gateway.streams.clone().acquire_owned());
     let stream = match deadline {
@@ -120,6 +126,7 @@ async fn start_call(
         None => free_stream.await,
     };
     let stream = stream?.map_err(|_| status::STOPPED)?;
+
     let _memory = memory.and_then(|memory| memory.long).filter(|_| rpc::keeps_request(method));
     let head = http2::Head::post(method.info().path, metadata::of(headers, deadline));
     let client = Client { uses_gateway: true, ..client.clone() };
@@ -130,6 +137,7 @@ async fn start_call(
         _ if is_write(method) => unless_abandoned(member, &input_end, call).await?,
         _ => call.await,
     };
+
     let response = match response {
         StreamResponse::Body(body) | StreamResponse::CompressibleBody(body) => Ok(body),
         StreamResponse::Status(status) | StreamResponse::Rejected(_, status) => Err(status),
@@ -152,8 +160,9 @@ async fn unless_ended<T>(input_end: &InputEnd, work: impl Future<Output = T>) ->
     }
 }
 
-/// Runs a write until its client has closed the sending side and there is no leader. A client such as `nc` still waits for
-/// the response then. But one that has left may write elsewhere, and the next leader would overwrite that.
+/// Runs a write until its client has closed the sending side and there is no leader. A client such as `nc` closes that side
+/// and still waits for the response. But a client that has left may write through another member, and the next leader would
+/// overwrite that with the abandoned write.
 async fn unless_abandoned<T>(
     member: &Member,
     input_end: &InputEnd,
@@ -209,21 +218,24 @@ async fn respond(mut responses: Responses, ignored: &Ignored, errors: ErrorForma
         true => tokio::time::timeout(HEAD_DELAY_MAX, responses.next()).await.ok(),
         false => Some(responses.next().await),
     };
+
     let mut length = None;
     let body = match first {
-        Some(Some(Err(status))) => return errors.response(&status, is_stream),
+        Some(Some(Err(status))) if is_stream => return errors.stream_response(&status),
+        Some(Some(Err(status))) => return errors.response(&status),
         Some(None) => return Response::new(Body::Empty),
         Some(Some(Ok(all))) if responses.has_ended() => Body::from_bytes(all),
         Some(Some(Ok(first))) if is_stream => responses.into_body(Some(first), errors),
         Some(Some(Ok(first))) => {
             length = match responses.count_rest().await {
                 Ok(rest) => Some(first.len() + rest),
-                Err(status) => return errors.response(&status, false),
+                Err(status) => return errors.response(&status),
             };
             responses.into_body(Some(first), errors)
         }
         None => responses.into_body(None, errors),
     };
+
     let mut response = Response::new(body);
     response.headers_mut().extend(length.map(|length| (header::CONTENT_LENGTH, length.into())));
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(JSON));

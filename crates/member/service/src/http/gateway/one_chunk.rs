@@ -13,7 +13,7 @@ use tokio::io::AsyncWriteExt as _;
 const HEAD: &str = "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nGrpc-Metadata-Content-Type: application/grpc\r\n\
                     Connection: close\r\nTransfer-Encoding: chunked\r\n\r\n";
 
-/// Returns whether a request is from that library.
+/// Returns whether a request is from the HTTP library of Net::Etcd.
 pub fn is_needed(headers: &HeaderMap) -> bool {
     let agent = headers.get(header::USER_AGENT).and_then(|agent| agent.to_str().ok());
     agent.is_some_and(|agent| agent.contains("AnyEvent-HTTP"))
@@ -30,10 +30,10 @@ pub fn length(response: &Response<Body>) -> Option<usize> {
 
 /// Sends `body` past hyper, which begins a chunk for each write, and closes the connection.
 pub async fn send(connection: Arc<Http1Connection>, length: usize, body: Body) -> Response<Body> {
-    let heir = connection.clone();
+    let task_connection = connection.clone();
     let respond = async move |mut socket: ReadAhead| {
-        if write(&heir, &mut socket, length, body).await.is_ok() {
-            heir.close(socket).await;
+        if write(&task_connection, &mut socket, length, body).await.is_ok() {
+            task_connection.close(socket).await;
         }
     };
     connection.take_over(|socket| Box::pin(respond(socket))).await
@@ -47,11 +47,13 @@ async fn write(
 ) -> io::Result<()> {
     let mut memory = connection.memory();
     socket.write_all(format!("{HEAD}{left_bytes:x}\r\n").as_bytes()).await?;
+
     while let Chunk::Data(bytes) = poll_fn(|cx| body.poll_chunk(cx)).await {
         left_bytes = left_bytes.checked_sub(bytes.len()).ok_or(io::ErrorKind::InvalidData)?;
         memory.set(if let Body::Stream(rest) = &body { rest.buffered_bytes() } else { bytes.len() });
         socket.write_all(&bytes).await?;
     }
+
     // A response that has failed on its way stays incomplete.
     if left_bytes == 0 {
         socket.write_all(b"\r\n0\r\n\r\n").await?;

@@ -19,10 +19,12 @@ use crate::rpc;
 /// A JSON object may be this many times as long as a gRPC message. Base64 needs a third more; the rest is for names and
 /// indentation.
 const JSON_BYTES_PER_MESSAGE_BYTE: usize = 4;
-/// Longer objects reserve their memory before they are read on, and are converted on a background thread.
+/// A longer object reserves its memory before the rest of it is read, and is converted on a background thread.
 const INLINE_BYTES_MAX: usize = 32 * 1024;
 /// Reading more of a body takes one of the few large windows of HTTP/2, which a request must not hold while it waits.
 const UNANNOUNCED_BYTES_MAX: usize = 8 * 1024;
+/// An empty gRPC message, which consists of its frame header.
+const EMPTY_MESSAGE: &[u8] = &[0; 5];
 
 const STALLED: Status = Status::from_static(
     Code::DeadlineExceeded,
@@ -51,7 +53,7 @@ pub struct Input {
 /// The memory of a complete request.
 pub struct RequestMemory {
     pub long: Option<Reservation>,
-    /// A short request has arrived before it could be made to wait.
+    /// A short request arrives before it can be made to wait, so it only counts against the limit of waiting requests.
     _short: Option<OwnedSemaphorePermit>,
 }
 
@@ -72,7 +74,7 @@ pub struct Requests {
 type LaterRequests = (Requests, oneshot::Sender<Status>);
 
 impl Requests {
-    /// `length` is that of the body, if the client has announced it.
+    /// `length` is the length of the body, if the client has announced it.
     pub fn new(
         member: &Arc<Member>,
         method: Method,
@@ -107,6 +109,7 @@ impl Requests {
             None if self.method == Method::Watch => return Err(NO_WATCH_REQUEST),
             None => (None, None),
         };
+
         if self.is_stream() {
             let (sender, receiver) = oneshot::channel();
             let messages =
@@ -117,9 +120,10 @@ impl Requests {
                 memory,
             });
         }
+
         // As in Go, only the first object counts, and an empty body stands for `{}`.
         Ok(Input {
-            messages: RequestBody::Full(first.unwrap_or(Bytes::from_static(&[0; 5]))),
+            messages: RequestBody::Full(first.unwrap_or(Bytes::from_static(EMPTY_MESSAGE))),
             refusal: None,
             memory,
         })
@@ -168,22 +172,26 @@ impl Requests {
             if let Some(object) = object.map_err(refusal)? {
                 break object;
             }
+
             let is_within_object = self.splitter.is_within_object();
             if !is_within_object {
                 self.body.release_capacity();
             }
+
             // A stream is not polled while its client does not read, so it must not wait in a queue with others.
             if received_bytes >= self.reserves_at_bytes && long.is_none() && !self.is_stream() {
                 let memory = self.account.reserve(Stage::Request, self.object_bytes_max).await;
                 long.insert(memory).set_awaits_client(true);
             }
-            let data = match self.is_stream() && !is_within_object || self.body.may_lack_window() {
+            let is_between_requests = self.is_stream() && !is_within_object;
+            let data = match is_between_requests || self.body.may_lack_window() {
                 true => self.body.data().await,
                 false => tokio::time::timeout(self.member.request_timeout(), self.body.data())
                     .await
                     .inspect_err(|_| self.report(grpc::refusals::SILENT_CLIENT))
                     .map_err(|_| STALLED)?,
             };
+
             match data {
                 Ok(Some(data)) => {
                     received_bytes += data.len();
@@ -193,6 +201,7 @@ impl Requests {
                 Err(_) => return Err(Status::from_static(Code::InvalidArgument, "unexpected EOF")),
             }
         };
+
         if let Some(memory) = &mut long {
             memory.set_awaits_client(false);
             memory.shrink(object.len());
@@ -204,12 +213,13 @@ impl Requests {
         let request = if object.len() <= INLINE_BYTES_MAX {
             json::request(method, &object)
         } else {
-            let (background, convert) =
-                (self.member.background(), move |_: &_| json::request(method, &object));
+            let background = self.member.background();
+            let convert = move |_: &_| json::request(method, &object);
             Box::pin(background.run_for(Some(self.remote), &background.reads, convert))
                 .await
                 .ok_or(status::STOPPED)?
         };
+
         self.body.release_capacity();
         Ok(Some((request.map_err(refusal)?, memory)))
     }

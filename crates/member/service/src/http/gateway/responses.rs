@@ -18,6 +18,8 @@ use crate::json::{self, Progress};
 
 /// Length of the JSON that is written without yielding, and of a chunk of a unary response.
 const STEP_BYTES: usize = 128 * 1024;
+/// Capacity that is added to the output for each chunk of input, at least.
+const RESERVE_BYTES_MIN: usize = 256;
 
 /// The JSON of a call. Each message of a stream is one chunk, as in Go, because clients parse each chunk on its own. A long
 /// unary response is split.
@@ -106,9 +108,11 @@ impl Responses {
         {
             next = Poll::Ready(Err(status));
         }
+
         let next = ready!(next).transpose();
         if !matches!(next, Some(Ok(_))) {
-            (self.grpc, self.interruption) = (Ok(None), None);
+            self.grpc = Ok(None);
+            self.interruption = None;
             self.memory = None;
         }
         Poll::Ready(next)
@@ -119,12 +123,14 @@ impl Responses {
         let Some(grpc) = self.grpc.as_mut().map_err(|status| status.clone())? else {
             return Poll::Ready(Ok(None));
         };
+
         if is_stream && self.out.is_empty() {
             self.out.extend_from_slice(br#"{"result":"#);
         }
         if let Some(memory) = &mut self.memory {
             ready!(memory.poll_unpin(cx));
         }
+
         let len_max = self.out.len() + STEP_BYTES;
         loop {
             match self.converter.write(&mut self.out, len_max).map_err(conversion_error)? {
@@ -132,7 +138,8 @@ impl Responses {
                     Chunk::Data(bytes) => {
                         self.unary_bytes = self.unary_bytes.saturating_sub(bytes.len());
                         // The chunk of a stream may contain many messages.
-                        self.out.reserve(256 + if is_stream { 0 } else { bytes.len().min(STEP_BYTES) * 2 });
+                        let expected_bytes = if is_stream { 0 } else { bytes.len().min(STEP_BYTES) * 2 };
+                        self.out.reserve(RESERVE_BYTES_MIN + expected_bytes);
                         self.converter.push(bytes);
                         continue;
                     }
@@ -150,6 +157,7 @@ impl Responses {
                 Progress::Complete if is_stream => self.out.extend_from_slice(b"}\n"),
                 Progress::Complete => self.grpc = Ok(None),
             }
+
             let chunk = std::mem::take(&mut self.out);
             return Poll::Ready(Ok(Some(match self.memory.take() {
                 Some(MaybeDone::Done(memory)) => memory.attach_to(chunk),
@@ -160,7 +168,8 @@ impl Responses {
 
     /// Reserves the memory for the whole JSON of a long message.
     fn reserve(&self) -> BoxFuture<'static, Reservation> {
-        let (account, bytes) = (self.account.clone(), self.converter.expected_bytes(self.out.len()));
+        let account = self.account.clone();
+        let bytes = self.converter.expected_bytes(self.out.len());
         async move { account.reserve(Stage::Conversion, bytes).await }.boxed()
     }
 }
@@ -170,7 +179,7 @@ fn conversion_error(error: json::Error) -> Status {
 }
 
 /// The body of a response whose head is sent. An error becomes its last line. In a unary response, that line follows an
-/// incomplete object, so no client takes the result for whole.
+/// incomplete object, so that no client mistakes the result for a complete one.
 struct JsonBody {
     first: Option<Bytes>,
     responses: Responses,
@@ -185,6 +194,7 @@ impl Chunks for JsonBody {
             Some(first) => Some(Ok(first)),
             None => ready!(self.responses.poll_next(cx)),
         };
+
         let Some(next) = next else { return Poll::Ready(Chunk::End) };
         let separator = if self.responses.is_stream() { "" } else { "\n" };
         let bytes = next.unwrap_or_else(|status| format!("{separator}{}", self.errors.line(&status)).into());

@@ -73,13 +73,14 @@ pub async fn serve(
     connection: Arc<Http1Connection>,
 ) -> Response<Body> {
     if method.info().kind != Kind::BidiStream {
-        return ErrorFormat::of(member).response(&NOT_SERVED, false);
+        return ErrorFormat::of(member).response(&NOT_SERVED);
     }
+
     let headers = &head.headers;
     let is_valid = head.method == http::Method::GET
         && items(headers, header::SEC_WEBSOCKET_VERSION, ',').any(|version| version == "13");
     let Some(key) = headers.get(header::SEC_WEBSOCKET_KEY).filter(|_| is_valid) else {
-        return ErrorFormat::of(member).response(&BAD_HANDSHAKE, false);
+        return ErrorFormat::of(member).response(&BAD_HANDSHAKE);
     };
 
     // hyper cannot spell these names as Go does.
@@ -92,16 +93,18 @@ pub async fn serve(
     handshake += "\r\n";
 
     let headers = token(headers).map(|token| (header::AUTHORIZATION, token)).into_iter().collect();
-    let (member, heir) = (member.clone(), connection.clone());
+    let member = member.clone();
+    let task_connection = connection.clone();
     let upgrade = async move |mut socket: ReadAhead| {
         if socket.write_all(handshake.as_bytes()).await.is_ok() && socket.flush().await.is_ok() {
-            run(member, method, headers, &heir, socket.clone()).await;
-            heir.close(socket).await;
+            run(member, method, headers, &task_connection, socket.clone()).await;
+            task_connection.close(socket).await;
         }
     };
     connection.take_over(|socket| Box::pin(upgrade(socket))).await
 }
 
+/// Runs one gRPC call over an established WebSocket, until the call ends, the client leaves or the member stops.
 async fn run(
     member: Arc<Member>,
     method: Method,
@@ -114,12 +117,14 @@ async fn run(
         .write_buffer_size(0)
         .max_message_size(Some(MESSAGE_BYTES_MAX))
         .max_frame_size(Some(MESSAGE_BYTES_MAX));
+
     let writer = Mutex::new(Writer {
         socket: socket.clone(),
         unwritten: Bytes::new().chain(Bytes::new()),
         is_in_message: false,
         is_closed: false,
     });
+
     // The library only reads. A pong that it wrote could land within a frame of `writer`.
     let input = tokio::io::join(socket, tokio::io::sink());
     let mut source = WebSocketStream::from_raw_socket(input, Role::Server, Some(config)).await;
@@ -143,10 +148,12 @@ async fn run(
         }
         None
     };
+
     let body = connection.body(futures_util::stream::poll_fn(move |cx| receiver.poll_recv(cx)).boxed());
     let mut memory = connection.memory();
     let respond = async {
-        let (client, mut ignored) = (&connection.client, json::Ignored::default());
+        let client = &connection.client;
+        let mut ignored = json::Ignored::default();
         let call = start_call(&member, method, &headers, body, client, connection.input_end(), &mut ignored);
         let mut responses = match call.await {
             Ok(responses) => responses,
@@ -163,12 +170,14 @@ async fn run(
             memory.set(0);
         }
     };
+
     let error = tokio::select! {
         biased;
         error = respond => error,
         error = receive => error,
         () = member.wait_stopping() => Some(engine::status::STOPPED),
     };
+
     let close = async {
         let mut writer = writer.lock().await;
         if let Some(status) = error {

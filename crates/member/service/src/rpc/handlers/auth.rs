@@ -95,6 +95,7 @@ pub async fn role_grant_permission(
         call.require_admin().await?;
         return Err(error).or_status();
     }
+
     let response = propose_grant(call.clone(), request.clone()).await?;
     let auth = call.member.store().auth();
     let Some(granted) = request.perm else { return Ok(response) };
@@ -102,7 +103,8 @@ pub async fn role_grant_permission(
 
     // A client that leaves must not stop the steps halfway.
     let steps = tokio::spawn(replace_permissions(call, request.name, granted, stand_ins));
-    steps.await.map_err(|_| status::STOPPED)?.map(|()| response)
+    steps.await.map_err(|_| status::STOPPED)??;
+    Ok(response)
 }
 
 /// Replaces all permissions of a role for the range of `granted`. The `stand_ins` keep its access meanwhile.
@@ -153,6 +155,7 @@ pub async fn user_add(
     // Check permissions before hashing, which is expensive.
     call.require_admin().await?;
     store::check::check_user_add(&request).or_status()?;
+
     // The plain-text password must not be written to the Raft log or the database.
     let password = std::mem::take(&mut request.password);
     if !request.options.is_some_and(|o| o.no_password) {
@@ -202,6 +205,7 @@ pub async fn authenticate(
 ) -> Result<pb::AuthenticateResponse, Status> {
     let member = &call.member;
     member.linearize().await?;
+
     loop {
         let checked = check_password(&call, &request).await;
         let revision = checked.inspect_err(|status| log_rejected_login(&request.name, status))?;
@@ -212,13 +216,16 @@ pub async fn authenticate(
         };
         let response =
             member.propose_in(&call.span, &Default::default(), Field::Authenticate, &internal).await?;
+
         // Users or roles have changed during the check, so repeat it.
         if member.store().auth().revision != revision {
             continue;
         }
+
         return match response {
             Response::Authenticate(mut response) => {
-                let (tokens, applied) = (member.tokens.clone(), std::mem::take(&mut response.token));
+                let tokens = member.tokens.clone();
+                let applied = std::mem::take(&mut response.token);
                 let signs = tokens.signs();
                 let issue = move || tokens.issue(&request.name, revision, applied);
                 response.token = if signs {
@@ -256,11 +263,13 @@ async fn check_password(call: &Call, request: &pb::AuthenticateRequest) -> Resul
     if !auth.enabled {
         return Err(status::AUTH_NOT_ENABLED);
     }
+
     let stored = match auth.users.get(&request.name) {
         Some(user) if user.has_no_password() => return Err(status::UNSUPPORTED_PASSWORD),
         Some(user) => String::from_utf8_lossy(&user.record.password).into_owned(),
         None => unmatchable_hash(call.member.config().bcrypt_cost()),
     };
+
     let cost_max = HASH_COST_MAX.max(call.member.config().bcrypt_cost());
     if cost_of(&stored).is_some_and(|cost| cost > cost_max) {
         log::warning!(
@@ -270,7 +279,9 @@ async fn check_password(call: &Call, request: &pb::AuthenticateRequest) -> Resul
         );
         return Err(status::AUTH_FAILED);
     }
-    let (member, given) = (call.member.clone(), request.password.clone());
+
+    let member = call.member.clone();
+    let given = request.password.clone();
     let verify = move || match member.config().password_cache && !member.tokens.are_many() {
         true => member.passwords.verify(&given, &stored),
         false => bcrypt::verify(given, &stored).unwrap_or(false),

@@ -69,15 +69,17 @@ impl<C: ClaimClient> Claim<C> {
     /// Creates the key unless the session has already claimed the name. `value` is the value of the key. `None` keeps
     /// the value of an existing key.
     pub async fn new(client: &C, name: &[u8], value: Option<Bytes>, lease: i64) -> Result<Claim<C>, Status> {
-        let (to, from) = oneshot::channel();
-        let (client, prefix) = (client.clone(), prefix(name));
+        let (sender, receiver) = oneshot::channel();
+        let client = client.clone();
+        let prefix = prefix(name);
+
         // Run the transactions in a separate task. A call that is canceled during a transaction would not know whether
         // it has to withdraw the claim.
         client.clone().spawn(async move {
-            let claim = Claim::create(client, prefix, value, lease, || to.is_closed()).await;
-            drop(to.send(claim));
+            let claim = Claim::create(client, prefix, value, lease, || sender.is_closed()).await;
+            drop(sender.send(claim));
         });
-        from.await.map_err(|_| status::STOPPED)?
+        receiver.await.map_err(|_| status::STOPPED)?
     }
 
     async fn create(
@@ -102,11 +104,13 @@ impl<C: ClaimClient> Claim<C> {
             success: vec![op(Op::RequestPut(put)), op(Op::RequestRange(count.clone()))],
             failure: vec![op(Op::RequestRange(get)), op(Op::RequestRange(count))],
         };
+
         loop {
             let response = client.txn(request.clone()).await?;
             let txn_revision = response.header.map_or(0, |h| h.revision);
             let mut ranges = response.responses.into_iter().filter_map(range_of);
             let claims = ranges.next_back().map_or(0, |range| range.count);
+
             let mut claim = Claim {
                 client: client.clone(),
                 prefix: prefix.clone(),
@@ -118,10 +122,14 @@ impl<C: ClaimClient> Claim<C> {
                 // All other claims are older than a new one.
                 granted: claims == 1,
             };
+
             let Some(existing) = ranges.next().and_then(|range| range.kvs.into_iter().next()) else {
                 return Ok(claim);
             };
-            (claim.revision, claim.written, claim.granted) = (existing.create_revision, 0, false);
+
+            claim.revision = existing.create_revision;
+            claim.written = 0;
+            claim.granted = false;
             let changed = value.clone().filter(|value| *value != existing.value);
             if claim.take_over(changed, &is_canceled).await? {
                 return Ok(claim);
@@ -143,6 +151,7 @@ impl<C: ClaimClient> Claim<C> {
             if is_canceled() {
                 return Err(status::CANCELED);
             }
+
             match position {
                 Position::Lost => return Ok(false),
                 Position::First(_) if value.is_none() && !self.had_to_wait().await? => {
@@ -187,6 +196,7 @@ impl<C: ClaimClient> Claim<C> {
         let is_first = ahead.is_none();
         let mut request = only_if(created_at(&self.key, self.revision), Op::RequestPut(put));
         request.compare.extend(ahead.map(|ahead| created_at(&ahead.key, ahead.create_revision)));
+
         let response = self.client.txn(request).await?;
         if response.succeeded {
             self.written = response.header.map_or(0, |h| h.revision);
@@ -197,7 +207,9 @@ impl<C: ClaimClient> Claim<C> {
 
     /// Returns the current position of the claim, and the revision of the read.
     async fn position(&self) -> Result<(Position, i64), Status> {
-        let (prefix, key, created) = (self.prefix.clone(), self.key.clone(), self.revision);
+        let prefix = self.prefix.clone();
+        let key = self.key.clone();
+        let created = self.revision;
         self.client.read(&self.prefix, move |kv: &KvReader| position(kv, &prefix, key, created)).await
     }
 
@@ -230,6 +242,7 @@ fn position(kv: &KvReader, prefix: &Bytes, key: Bytes, created: i64) -> Result<(
     let ahead =
         RangeQuery { sort_order: SortOrder::Descend, max_create_revision: created - 1, ..oldest(prefix) };
     let own = RangeQuery::key(key);
+
     let (ahead, own) = loop {
         let view = kv.view(0).or_status()?;
         match (view.range(&ahead), view.range(&own)) {
@@ -238,6 +251,7 @@ fn position(kv: &KvReader, prefix: &Bytes, key: Bytes, created: i64) -> Result<(
             (ahead, own) => break (first_record(ahead.or_status()?.kvs)?, own.or_status()?),
         }
     };
+
     let position = match (first_record(own.kvs)?, ahead) {
         (Some(own), None) if own.create_revision == created => Position::First(own.mod_revision),
         (Some(own), Some(ahead)) if own.create_revision == created => Position::Behind(ahead),
@@ -251,13 +265,15 @@ impl<C: ClaimClient> Drop for Claim<C> {
         if self.granted || self.written == 0 {
             return;
         }
+
         let unchanged = pb::Compare {
             target: CompareTarget::Mod.into(),
             target_union: Some(TargetUnion::ModRevision(self.written)),
             ..created_at(&self.key, 0)
         };
         let delete = pb::DeleteRangeRequest { key: self.key.clone(), ..Default::default() };
-        let (client, request) = (self.client.clone(), only_if(unchanged, Op::RequestDeleteRange(delete)));
+        let client = self.client.clone();
+        let request = only_if(unchanged, Op::RequestDeleteRange(delete));
         // If the transaction fails, the key is deleted when the lease expires.
         self.client.spawn(async move { client.clean_up(request).await });
     }

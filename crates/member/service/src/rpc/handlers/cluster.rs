@@ -25,8 +25,8 @@ const LEADER_RETRY: Duration = Duration::from_millis(50);
 /// Time in which a learner must complete a linearizable read, if a follower promotes it.
 const LEARNER_READ_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns the members after all entries that are known to be committed. The leader holds a change until it has applied
-/// the previous one, so a check of older members could permit the loss of the quorum.
+/// Returns the members after all entries that are known to be committed. The leader holds back a change until it has
+/// applied the previous one, so a check against an outdated list of members could permit the loss of the quorum.
 async fn committed_members(member: &Member) -> Result<Members, Status> {
     let applied = member.applied().wait_for_index(member.leadership().commit_index());
     tokio::time::timeout(member.request_timeout(), applied).await.map_err(|_| status::TIMEOUT)?;
@@ -38,6 +38,7 @@ pub async fn add(call: Call, request: pb::MemberAddRequest) -> Result<pb::Member
     let mut urls = normalized_urls(&request.peer_ur_ls).ok_or(status::MEMBER_BAD_URLS)?;
     urls.sort();
     call.require_admin().await?;
+
     let member = &call.member;
     if member.config().strict_reconfig_check {
         let members = committed_members(member).await?;
@@ -60,6 +61,7 @@ pub async fn add(call: Call, request: pb::MemberAddRequest) -> Result<pb::Member
             return Err(status::UNHEALTHY);
         }
     }
+
     let id = bootstrap::member_id(&urls, "", Some(engine::unix_seconds()));
     let added = store::Member { id, peer_urls: urls, is_learner: request.is_learner, ..Default::default() };
     let members = member.propose_member(added.clone()).await?;
@@ -79,6 +81,7 @@ pub async fn remove(
     let member = &call.member;
     let members = committed_members(member).await?;
     let is_voter = members.list.get(&request.id).is_none_or(|m| !m.is_learner);
+
     if member.config().strict_reconfig_check && is_voter {
         if !may_remove_voter(&members, request.id) {
             log::warning!(
@@ -99,6 +102,7 @@ pub async fn remove(
             return Err(status::UNHEALTHY);
         }
     }
+
     let removed = members.list.get(&request.id).cloned();
     let members = member.propose_conf_change(ConfChangeKind::RemoveNode, request.id, Vec::new()).await?;
     if let Some(removed) = removed {
@@ -127,10 +131,12 @@ pub async fn update(
     } else {
         request.peer_ur_ls
     };
+
     let updated = store::Member { id: request.id, peer_urls: urls, ..Default::default() };
     let member = &call.member;
     let members =
         member.propose_conf_change(ConfChangeKind::UpdateNode, request.id, updated.to_json()).await?;
+
     log::info!(
         "updated member",
         "cluster-id" = hex(member.cluster_id()),
@@ -227,12 +233,11 @@ async fn promote_at_leader(call: &Call, id: u64) -> Result<Vec<store::Member>, S
                 Ok(members) => return Ok(members),
                 Err(RequestError::Refused(StatusCode::NOT_FOUND, _)) => return Err(status::MEMBER_NOT_FOUND),
                 Err(RequestError::Refused(StatusCode::PRECONDITION_FAILED, text)) => {
-                    let not_learner = !text.contains(status::LEARNER_NOT_READY.message.as_ref());
-                    return Err(if not_learner {
-                        status::MEMBER_NOT_LEARNER
-                    } else {
-                        status::LEARNER_NOT_READY
-                    });
+                    // Both refusals have the same HTTP status in etcd's protocol, so only the text tells them apart.
+                    if text.contains(status::LEARNER_NOT_READY.message.as_ref()) {
+                        return Err(status::LEARNER_NOT_READY);
+                    }
+                    return Err(status::MEMBER_NOT_LEARNER);
                 }
                 // The leader may have changed.
                 Err(_) => {}
@@ -269,12 +274,15 @@ async fn check_learner_ready(
         Some(m) if !m.is_learner => return Err(status::MEMBER_NOT_LEARNER),
         Some(_) => {}
     }
+
     if !is_in_sync.await? {
         return Err(status::LEARNER_NOT_READY);
     }
+
     let started = members.list.values().filter(|m| !m.is_learner && m.is_started()).count() + 1;
     let voters = members.voters().count() + 1;
-    if member.config().strict_reconfig_check && started < voters / 2 + 1 {
+    let quorum = voters / 2 + 1;
+    if member.config().strict_reconfig_check && started < quorum {
         return Err(status::NOT_ENOUGH_STARTED);
     }
     Ok(())

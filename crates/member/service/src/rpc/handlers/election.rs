@@ -23,9 +23,11 @@ pub async fn campaign(
     let lease = recipe::lease(&call, request.lease).await?;
     let mut claim = Claim::new(&client, &request.name, Some(request.value), lease).await?;
     claim.wait_granted().await?.ok_or_else(|| Status::unknown("election: session is expired"))?;
+
     let mut header = claim.header;
     call.member.fill_header(&mut header);
-    let (key, rev) = (claim.key.clone(), claim.revision);
+    let key = claim.key.clone();
+    let rev = claim.revision;
     let leader = electionpb::LeaderKey { name: request.name, key, rev, lease };
     Ok(electionpb::CampaignResponse { header, leader: Some(leader) })
 }
@@ -36,9 +38,11 @@ pub async fn proclaim(
     request: electionpb::ProclaimRequest,
 ) -> Result<electionpb::ProclaimResponse, Status> {
     let leader = require_leader_key(request.leader)?;
-    let (key, lease) = (leader.key.clone(), leader.lease);
+    let key = leader.key.clone();
+    let lease = leader.lease;
     let put = pb::PutRequest { key, value: request.value, lease, ..Default::default() };
     let response = if_still_leader(&call, &leader, Op::RequestPut(put)).await?;
+
     if !response.succeeded {
         return Err(Status::unknown("election: not leader"));
     }
@@ -94,11 +98,12 @@ pub async fn observe(call: Call, request: electionpb::LeaderRequest, sink: Sink)
         // Other candidates do not matter until the key of the leader is deleted.
         let mut stream = client.watch(changes(leader.key.clone(), Default::default()));
         let mut values = vec![(leader, revision)];
-        let mut leads = true;
+        let mut still_leads = true;
         loop {
             for (record, revision) in values.drain(..) {
                 let version = (record.create_revision, record.mod_revision);
-                if last.replace(version) != Some(version) {
+                if last != Some(version) {
+                    last = Some(version);
                     let header = call.member.header_at(revision);
                     send_and_wait(
                         &sink,
@@ -107,10 +112,12 @@ pub async fn observe(call: Call, request: electionpb::LeaderRequest, sink: Sink)
                     .await?;
                 }
             }
-            if !leads {
+
+            if !still_leads {
                 break;
             }
-            leads = client.next(&mut stream).await?.iter().all(|output| add_values(output, &mut values));
+            still_leads =
+                client.next(&mut stream).await?.iter().all(|output| add_values(output, &mut values));
         }
     }
 }

@@ -31,7 +31,8 @@ type Received = Result<Option<Bytes>, Status>;
 /// Responses that are ready to be sent.
 #[derive(Default)]
 struct Renewed {
-    /// It is filled before the renewal, because its revision must not be newer than the state that the renewal has seen.
+    /// The header is filled before the renewal, because its revision must not be newer than the state that the renewal has
+    /// seen.
     header: Option<pb::ResponseHeader>,
     leases: std::vec::IntoIter<KeepAlive>,
     /// Set if the stream ends after these responses.
@@ -72,21 +73,25 @@ pub fn serve(
     }
 }
 
+/// Adds the response for a lease. Returns `None` if the lease has no TTL yet.
 fn add(responses: &mut Batch, header: Option<pb::ResponseHeader>, lease: KeepAlive) -> Option<()> {
     let response = pb::LeaseKeepAliveResponse { header, id: lease.id, ttl: lease.ttl? };
     responses.add(response.encoded_len(), |out| response.encode_raw(out), &[]);
     Some(())
 }
 
-/// Renews a lease at once, if this is the only member and no permission has to be checked.
+/// Renews a lease at once, if this is the only member and no permission has to be checked. Returns `None` if the request
+/// must take the general path.
 fn renew_alone(call: &Call, received: &Received, responses: &mut Batch) -> Option<()> {
-    let (member, bytes) = (&call.member, received.as_ref().ok()?.as_ref()?);
+    let member = &call.member;
+    let bytes = received.as_ref().ok()?.as_ref()?;
     if !member.leadership().allows_local_reads(member.applied().index())
         || member.store().is_auth_enabled()
         || !fields::is_quick_to_decode(Part::Plain, bytes)
     {
         return None;
     }
+
     let request: pb::LeaseKeepAliveRequest = frame::decode_streamed(bytes).ok()?;
     let header = member.header();
     let mut lease = KeepAlive::of(request.id);
@@ -98,7 +103,8 @@ fn renew_alone(call: &Call, received: &Received, responses: &mut Batch) -> Optio
 
 /// Returns `first` and the requests that have arrived with it.
 fn take_arrived(first: Received, messages: &mut Messages, cx: &mut Context<'_>) -> Vec<Received> {
-    let (mut arrived, mut bytes) = (vec![first], 0);
+    let mut arrived = vec![first];
+    let mut bytes = 0;
     while let Some(Ok(Some(last))) = arrived.last() {
         bytes += last.len();
         if arrived.len() == BATCH_MAX || bytes >= REQUESTS_BYTES_MAX {
@@ -129,6 +135,7 @@ async fn renew_all(call: Call, requests: Vec<Received>) -> Renewed {
         result = async { renew(&call, renewal, &mut leases, confirmation?).await } => result,
         status = steer::renewal_moves(&call, renewal) => Err(status),
     };
+
     if let Some(failed) = leases.iter().position(|lease| lease.ttl.is_none()) {
         leases.truncate(failed);
         end = Some(result);
@@ -149,6 +156,7 @@ async fn check(
         let Some(bytes) = received.inspect_err(failed)? else { return Ok(false) };
         let request: pb::LeaseKeepAliveRequest = call.decode_streamed(bytes).await.inspect_err(failed)?;
         let span = call.span.child(&request);
+
         let auth_info = match &user {
             Some(auth_info) => auth_info,
             None => user.insert(call.stream_user().await?.0),
@@ -182,7 +190,10 @@ async fn renew(
         if unanswered(leases).next().is_none() {
             return Ok(());
         }
+
         lease::wait_for_retry(member, deadline).await?;
-        steer::refuse_renewal(call, renewal).map_or(Ok(()), Err)?;
+        if let Some(refusal) = steer::refuse_renewal(call, renewal) {
+            return Err(refusal);
+        }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use engine::resources::Budgets;
@@ -49,7 +49,9 @@ impl RangeOutput {
         match range {
             MaybeLazyRange::InMemory(result) => result.into(),
             MaybeLazyRange::Lazy(range) => {
-                let (count, more, revision) = (range.total(), range.more(), range.revision());
+                let count = range.total();
+                let more = range.more();
+                let revision = range.revision();
                 let records = super::records::of(range, member.stats().refusals.clone());
                 RangeOutput { records, count, more, revision, memory: None }
             }
@@ -59,35 +61,44 @@ impl RangeOutput {
 
 /// Maximum size of a response message: Go's `MaxInt32`.
 const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
+/// Estimated memory for the chunk in which lazily read records are sent.
+const LAZY_CHUNK_BYTES: usize = 48 << 10;
+/// Estimated memory for each record that has not been read yet.
+const LAZY_RECORD_BYTES: usize = 4;
+/// How often a physical compaction is checked for its end.
+const COMPACTION_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// KV/Range.
 pub async fn range(call: Call, request: pb::RangeRequest) -> Result<Message, Status> {
     let _span = call.span.child(&request);
     call.meter.set_key(&request.key);
     let _summary = call.summarize_if_slow(&request);
+
     let start = Instant::now();
     let result = checked_range(&call, &request).await;
     call.member.stats().observe_range(start, result.is_ok());
     call.log_if_slow("read-only range ", &request, result.as_ref(), |RangeOutput { records, .. }| {
         format!("range_response_count:{} size:{}", records.len(), records.encoded_len())
     });
+
     let mut found = result?;
     let memory = found.memory.take();
     let header = call.member.header_at(found.revision);
     let (head, records, tail) = encode_parts(header, found);
     let len = list_len(&head, &records, &tail);
     check_len(len).inspect_err(|_| call.meter.report(engine::limits::RESPONSE_SIZE))?;
+
     if let Some(turn) = call.meter.turn_to_respond(len, memory_bytes(&records, len)) {
         turn.await;
     }
     Ok(Message::List { head, records, tail }.holding(memory))
 }
 
-/// Estimates the memory that a response of `len` bytes takes until it is sent. Stored records need one chunk.
+/// Estimates the memory that a response of `len` bytes takes until it is sent. Lazily read records need only one chunk.
 fn memory_bytes(records: &Records, len: usize) -> usize {
     match records {
         Records::InMemory(_) => len,
-        Records::Lazy(records) => len.min(48 << 10) + 4 * records.remaining(),
+        Records::Lazy(records) => len.min(LAZY_CHUNK_BYTES) + LAZY_RECORD_BYTES * records.remaining(),
     }
 }
 
@@ -107,15 +118,17 @@ async fn checked_range(call: &Call, request: &pb::RangeRequest) -> Result<RangeO
         return Err(status::NOT_FOR_LEARNER);
     }
     store::check::check_range(request).or_status()?;
+
     if !request.serializable {
         member.linearize().await?;
     }
     let auth_info = call.auth_info().await?;
     member.store().check_range(auth_info.identity(), request).or_status()?;
     let found = read_range(call, store::range::query(request)).await?;
+
     if auth_info.revision != 0 {
         member.store().check_still_current(auth_info.identity()).or_status()?;
-        // A certificate is never old, but may have lost its permission during the read.
+        // The identity from a certificate never has an old auth revision, but may have lost its permission during the read.
         member.store().check_range(auth_info.identity(), request).or_status()?;
     }
     Ok(found)
@@ -126,7 +139,8 @@ async fn read_range(call: &Call, query: RangeQuery) -> Result<RangeOutput, Statu
     call.member.stats().count_reads(1);
     let mut memory = None;
     if !query.is_streamed() && !call.member.store().kv().is_short(&query, KEYS_PER_LOOP_MAX) {
-        let (kv, query) = (call.member.store().kv().clone(), query.clone());
+        let kv = call.member.store().kv().clone();
+        let query = query.clone();
         let bytes = Box::pin(call.long_read(move |_| kv.selection_bytes(&query))).await?;
         memory = call.reserve(bytes).await;
     }
@@ -143,6 +157,7 @@ async fn read_range(call: &Call, query: RangeQuery) -> Result<RangeOutput, Statu
                 continue;
             }
         }
+
         // The selection can take much more than its result, and others must not wait for that while the client reads.
         if let Some(large) = memory.as_mut().filter(|memory| memory.bytes() > 2 * bytes) {
             match call.meter.memory().try_reserve(Stage::Response, bytes) {
@@ -150,6 +165,7 @@ async fn read_range(call: &Call, query: RangeQuery) -> Result<RangeOutput, Statu
                 None => large.shrink(bytes),
             }
         }
+
         call.meter.count_keys(found.count.unsigned_abs().min(query.keys_visited() as u64));
         return Ok(RangeOutput { memory, ..found });
     }
@@ -161,7 +177,8 @@ async fn select(call: &Call, query: &RangeQuery) -> Result<RangeOutput, Status> 
     let found = if kv.is_short(query, KEYS_PER_LOOP_MAX) {
         kv.maybe_lazy_range(query)
     } else {
-        let (kv, query) = (kv.clone(), query.clone());
+        let kv = kv.clone();
+        let query = query.clone();
         // Box the future of a long read, so that the future of a short read stays small.
         Box::pin(call.long_read(move |_| kv.maybe_lazy_range(&query))).await?
     };
@@ -182,6 +199,8 @@ fn encode_parts(header: Option<pb::ResponseHeader>, found: RangeOutput) -> (Byte
 const TXN_KEYS_PER_LOOP_MAX: usize = 16;
 /// Number of keys in the first chunk of a RangeStream.
 const STREAM_CHUNK_FIRST: i64 = 10;
+/// Capacity for the key and the length of the field that wraps a RangeResponse.
+const FIELD_HEAD_BYTES_MAX: usize = 12;
 
 /// KV/RangeStream: sends a range in chunks of growing size. All are read at the revision of the first.
 pub async fn range_stream(call: Call, mut request: pb::RangeRequest, sink: Sink) -> Result<(), Status> {
@@ -199,20 +218,25 @@ pub async fn range_stream(call: Call, mut request: pb::RangeRequest, sink: Sink)
     if filters.iter().any(|f| *f != 0) {
         return Err(status::RANGE_STREAM_FILTER);
     }
+
     let _span = call.span.child(&StreamedRange(&request));
     let original = request.clone();
     let _summary = call.summarize_if_slow(&original);
     call.meter.set_key(&request.key);
     let caller = call.session().await?;
+
     let first = checked_range(&call, &pb::RangeRequest { count_only: true, ..request.clone() }).await?;
-    let (count, revision) = (first.count, first.revision);
+    let count = first.count;
+    let revision = first.revision;
     if request.revision <= 0 {
         request.revision = revision;
     }
+
     let wanted = if request.limit > 0 { request.limit.min(count) } else { count };
     let mut sent = 0;
     let mut chunk = if request.sort_target == 0 { STREAM_CHUNK_FIRST } else { wanted };
     let target_bytes = usize::try_from(call.member.config().max_request_bytes).unwrap_or(usize::MAX);
+
     while !request.count_only && sent < wanted {
         // Permissions may have changed since the last chunk.
         call.member.store().check_session(&caller, |permission| permission.range(&request)).or_status()?;
@@ -220,25 +244,30 @@ pub async fn range_stream(call: Call, mut request: pb::RangeRequest, sink: Sink)
         let query = RangeQuery { limit, skip_count: true, ..store::range::query(&request) };
         let part = read_range(&call, query).await?;
         let bytes = part.records.encoded_len();
+
         if let Some(turn) = call.meter.turn_to_respond(bytes, memory_bytes(&part.records, bytes)) {
             turn.await;
         }
+
         sent += part.records.len() as i64;
         if sent >= wanted {
             let header = call.member.header_at(revision);
             let found = RangeOutput { count, more: count > wanted, revision, ..part };
             return send_and_wait(&sink, stream_message(header, found)?).await;
         }
+
         // A readable revision fills each chunk to its limit, so there is always a last key.
         let Some(last) = part.records.last_key() else { break };
         request.key = mvcc::key_after(&last);
         send_and_wait(&sink, stream_message(None, RangeOutput { count: 0, more: false, ..part })?).await?;
+
         if bytes < target_bytes / 2 {
             chunk = chunk.saturating_mul(2);
         } else if bytes > target_bytes * 2 {
             chunk = (chunk / 2).max(1);
         }
     }
+
     let found = RangeResult { count, revision, ..RangeResult::default() }.into();
     send_and_wait(&sink, stream_message(call.member.header_at(revision), found)?).await
 }
@@ -249,7 +278,8 @@ fn stream_message(header: Option<pb::ResponseHeader>, mut found: RangeOutput) ->
     let (head, records, tail) = encode_parts(header, found);
     let len = list_len(&head, &records, &tail);
     check_len(len)?;
-    let mut wrapped = BytesMut::with_capacity(head.len() + 12);
+
+    let mut wrapped = BytesMut::with_capacity(head.len() + FIELD_HEAD_BYTES_MAX);
     encoding::encode_key(1, WireType::LengthDelimited, &mut wrapped);
     encoding::encode_varint(len as u64, &mut wrapped);
     wrapped.put_slice(&head);
@@ -264,6 +294,7 @@ pub async fn put(call: Call, request: pb::PutRequest) -> Result<Message, Status>
     let span = call.span.child(&request);
     let auth_info = call.auth_info().await?;
     check_quota(&call.member, &auth_info, &request).await?;
+
     let mut memory = None;
     if request.prev_kv {
         let returned = Returned::by_write(RangeQuery::key(request.key.clone()));
@@ -274,6 +305,7 @@ pub async fn put(call: Call, request: pb::PutRequest) -> Result<Message, Status>
         call.check_reads_of_write(reads, &auth_info, |permission| permission.put(&request)).await?;
     }
     call.check_for_older_members(&auth_info, |permission| permission.put(&request)).await?;
+
     match call.write(&span, &auth_info, Field::Put, &request, 0).await? {
         Response::Put(mut response) => {
             call.meter.count_keys(1);
@@ -291,6 +323,7 @@ pub async fn delete_range(call: Call, request: pb::DeleteRangeRequest) -> Result
     store::check::check_delete_range(&request).or_status()?;
     let span = call.span.child(&request);
     let auth_info = call.auth_info().await?;
+
     let mut memory = None;
     if request.prev_kv {
         let returned = Returned::by_write(RangeQuery::range(request.key.clone(), request.range_end.clone()));
@@ -300,6 +333,7 @@ pub async fn delete_range(call: Call, request: pb::DeleteRangeRequest) -> Result
         call.check_reads_of_write(reads, &auth_info, check).await?;
     }
     call.check_for_older_members(&auth_info, |permission| permission.delete_range(&request)).await?;
+
     let is_long = footprint::is_long(call.member.store().kv(), &request.key, &request.range_end);
     match call.write(&span, &auth_info, Field::DeleteRange, &request, is_long.into()).await? {
         Response::DeleteRange(mut response) => {
@@ -319,6 +353,7 @@ pub async fn txn(call: Call, bytes: Bytes) -> Result<Message, Status> {
     if let Some(refusal) = steer::refusal(&call, &*request) {
         refusal.await?;
     }
+
     let span = call.span.child(&*request);
     let auth_info = call.auth_info().await?;
     let is_write = !store::check::is_txn_read_only(&request);
@@ -328,7 +363,8 @@ pub async fn txn(call: Call, bytes: Bytes) -> Result<Message, Status> {
     let message = if !is_write && store::txn::keys_visited(&request) > TXN_KEYS_PER_LOOP_MAX {
         let result = long_read_only_txn(&call, &auth_info, request.clone()).await;
         call.log_if_slow("read-only txn ", &*request, result.as_ref(), |(_, summary)| summary.clone());
-        result?.0
+        let (message, _) = result?;
+        message
     } else {
         let result = run_txn(&call, &span, &auth_info, &request).await;
         if !is_write {
@@ -336,6 +372,7 @@ pub async fn txn(call: Call, bytes: Bytes) -> Result<Message, Status> {
         }
         Message::of(&result?)
     };
+
     let len = message.encoded_len();
     if !is_write && let Some(turn) = call.meter.turn_to_respond(len, len) {
         turn.await;
@@ -348,7 +385,8 @@ async fn decode_txn(call: &Call, bytes: Bytes) -> Result<pb::TxnRequest, Status>
     if fields::is_quick_to_decode(Part::Txn, &bytes) {
         return checked_txn(&call.member, &call.audited, &bytes);
     }
-    let (member, audited) = (call.member.clone(), call.audited.clone());
+    let member = call.member.clone();
+    let audited = call.audited.clone();
     Box::pin(call.long_read(move |_| checked_txn(&member, &audited, &bytes))).await?
 }
 
@@ -359,6 +397,7 @@ fn checked_txn(member: &Member, audited: &AuditedCall, bytes: &Bytes) -> Result<
         DecodeTxnError::TooDeep => engine::status::TOO_MANY_OPS,
         DecodeTxnError::Malformed(reason) => frame::malformed(reason),
     })?;
+
     let max_ops = usize::try_from(member.config().max_txn_ops).unwrap_or(usize::MAX);
     let checked = store::check::check_txn(&request, max_ops);
     // Do not describe requests with too many operations, because the audit record would be larger than the request.
@@ -380,6 +419,7 @@ async fn long_read_only_txn(
         member.linearize().await?;
     }
     member.store().check(auth_info.identity(), |permission| permission.txn(&request)).or_status()?;
+
     let reader = auth_info.clone();
     let txn = request.clone();
     let read = move |cancellation: &Cancellation| {
@@ -389,6 +429,7 @@ async fn long_read_only_txn(
         let message = check_len(response.encoded_len()).map(|()| Message::of(&response));
         Ok((message, footprint::keys(&response), response.summary()))
     };
+
     let (message, keys, summary) = match call.long_read(read).await? {
         Ok(found) => found,
         Err(error) => return Err(call.read_only_txn_failed(error, &request).await),
@@ -407,7 +448,8 @@ fn execute_read_only(
     request: &pb::TxnRequest,
     is_canceled: impl Fn() -> bool,
 ) -> Result<pb::TxnResponse, ApplyError> {
-    let (start, reads) = (Instant::now(), Cell::new(0));
+    let start = Instant::now();
+    let reads = Cell::new(0);
     let response_bytes = Budgets::new(member.config()).txn_response;
     let response = store::txn::execute_read_only(member.store().kv(), request, response_bytes, || {
         reads.set(reads.get() + 1);
@@ -431,24 +473,29 @@ pub async fn run_txn(
             member.linearize().await?;
         }
         member.store().check(auth_info.identity(), |permission| permission.txn(request)).or_status()?;
+
         let mut response = match execute_read_only(member, request, || false) {
             Ok(response) => response,
             Err(error) => return Err(call.read_only_txn_failed(error, request).await),
         };
+
         if auth_info.revision != 0 {
             member.store().check_still_current(auth_info.identity()).or_status()?;
             member.store().check(auth_info.identity(), |permission| permission.txn(request)).or_status()?;
         }
+
         member.fill_header(&mut response.header);
         call.meter.count_keys(footprint::keys(&response));
         return Ok(response);
     }
+
     check_quota(member, auth_info, request).await?;
     call.check_space_for_older_members(request).await?;
     let reads = |scope| store::txn::possible_reads(request, scope);
     call.check_reads_of_write(reads, auth_info, |permission| permission.txn(request)).await?;
     call.check_for_older_members(auth_info, |permission| permission.txn_for_older_members(request)).await?;
     call.check_revisions_for_older_members(request).await?;
+
     let long_ranges = footprint::long_ranges(member.store().kv(), request);
     match call.write(span, auth_info, Field::Txn, request, long_ranges).await? {
         Response::Txn(mut response) => {
@@ -485,7 +532,7 @@ async fn wait_for_physical_compaction(member: &Member, revision: i64) -> Result<
             ));
         }
         tokio::select! {
-            () = tokio::time::sleep(std::time::Duration::from_millis(5)) => {}
+            () = tokio::time::sleep(COMPACTION_POLL_INTERVAL) => {}
             () = member.wait_stopping() => return Err(status::STOPPED),
         }
     }

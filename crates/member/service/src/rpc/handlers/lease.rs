@@ -15,8 +15,9 @@ use crate::leases::RETRY;
 use crate::member::Member;
 use crate::rpc::Call;
 
-/// Estimated memory for listing one lease, and one key of a lease.
+/// Estimated memory for listing one lease.
 const LISTED_LEASE_BYTES: usize = 32;
+/// Estimated memory for listing one key of a lease.
 const LISTED_KEY_BYTES: usize = 256;
 
 /// Lease/LeaseGrant.
@@ -75,6 +76,7 @@ pub async fn wait_for_retry(member: &Member, deadline: Instant) -> Result<(), St
 pub async fn time_to_live(call: Call, request: pb::LeaseTimeToLiveRequest) -> Result<Message, Status> {
     let member = &call.member;
     let auth_info = call.user().await?;
+
     let mut memory = None;
     if request.keys {
         member
@@ -83,6 +85,7 @@ pub async fn time_to_live(call: Call, request: pb::LeaseTimeToLiveRequest) -> Re
             .or_status()?;
         memory = call.reserve(member.store().lease_key_count(request.id) * LISTED_KEY_BYTES).await;
     }
+
     let deadline = Instant::now() + member.request_timeout();
     let mut response = loop {
         if member.linearize_as_leader().await? {
@@ -96,6 +99,7 @@ pub async fn time_to_live(call: Call, request: pb::LeaseTimeToLiveRequest) -> Re
                 break response;
             }
         }
+
         let ask = |urls: Vec<String>| async move {
             rpc_client::time_to_live(member.forwarder.dialer(), &urls, request, time_left(deadline)).await
         };
@@ -108,11 +112,13 @@ pub async fn time_to_live(call: Call, request: pb::LeaseTimeToLiveRequest) -> Re
         }
         wait_for_retry(member, deadline).await?;
     };
+
     response.header = None;
     if !request.keys {
         member.fill_header(&mut response.header);
         return Ok(Message::of(&response));
     }
+
     // The leader may have applied keys and permission changes that this member did not know when it checked the lease.
     while let Err(status) = member.linearize().await {
         if status != status::LEADER_CHANGED || Instant::now() >= deadline {
@@ -120,7 +126,9 @@ pub async fn time_to_live(call: Call, request: pb::LeaseTimeToLiveRequest) -> Re
         }
     }
     member.fill_header(&mut response.header);
-    let (store, audited) = (member.store().clone(), call.audited.clone());
+
+    let store = member.store().clone();
+    let audited = call.audited.clone();
     let checked = move |_: &Cancellation| {
         audited.set_listed_keys(&response.keys);
         store.check(auth_info.identity(), |permission| permission.keys_read(&response.keys)).or_status()?;
@@ -156,6 +164,7 @@ pub async fn leases(call: Call, _: pb::LeaseLeasesRequest) -> Result<Message, St
     if member.leadership().is_leader() {
         member.linearize().await?;
     }
+
     let memory = call.reserve(member.store().lease_count() * LISTED_LEASE_BYTES).await;
     let list = move |_: &Cancellation| {
         let mut ids = member.leases().ids_by_remaining_ttl();

@@ -25,8 +25,10 @@ use crate::rpc::{Call, Sink};
 
 /// Size of the database chunk in a snapshot response, in bytes.
 const SNAPSHOT_CHUNK: usize = 32 * 1024;
-/// Time for a read to end, before a defragmentation whose pages it has pinned is repeated once.
+/// Pause before a defragmentation is repeated once, so that the read which has pinned its pages can end.
 const PINNED_WAIT: Duration = Duration::from_secs(2);
+/// How often a download of a snapshot is checked for the pages that it pins.
+const QUOTA_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Maintenance/Alarm.
 pub async fn alarm(call: Call, request: pb::AlarmRequest) -> Result<pb::AlarmResponse, Status> {
@@ -46,19 +48,25 @@ pub async fn status(call: Call) -> Result<pb::StatusResponse, Status> {
     let member = &call.member;
     let soft = member.leadership().soft_state();
     let members = member.store().members();
+
     let mut errors = Vec::new();
     if soft.leader.is_none() {
         errors.push(status::NO_LEADER.message.into_owned());
     }
     errors.extend(member.store().alarms().list(pb::AlarmType::None.into()).iter().map(alarm_text));
     let data_status = member.database().data_status();
-    errors.extend(data_status.is_damaged().then(|| "data is damaged".to_owned()));
-    errors.extend(data_status.is_disputed().then(|| "data is disputed".to_owned()));
+    if data_status.is_damaged() {
+        errors.push("data is damaged".to_owned());
+    }
+    if data_status.is_disputed() {
+        errors.push("data is disputed".to_owned());
+    }
     if data_status.is_damaged() {
         let values = member.store().kv().damaged_values();
         let visible = values.iter().filter(|value| call.may_read(&auth_info, &value.key));
         errors.extend(visible.map(store::describe_damaged_value));
     }
+
     let (size, in_use) = member.store().reported_sizes();
     Ok(pb::StatusResponse {
         header: member.header(),
@@ -120,6 +128,7 @@ async fn run_defragmentation(member: Arc<Member>) -> Result<(), Status> {
     let before = member.store().size_bytes();
     let in_use_before = member.store().size_in_use_bytes();
     let path = log::Value::text(member.config().db_path().display());
+
     log::info!("starting defragment");
     log::info!(
         "defragmenting",
@@ -129,6 +138,7 @@ async fn run_defragmentation(member: Arc<Member>) -> Result<(), Status> {
         "current-db-size-in-use-bytes" = in_use_before,
         "current-db-size-in-use" = golang::size(in_use_before)
     );
+
     member.finish_compaction().await?;
     let mut result = member.defragment().await?;
     if result == Err(DefragmentError::Pinned) {
@@ -145,7 +155,9 @@ async fn run_defragmentation(member: Arc<Member>) -> Result<(), Status> {
         log::warning!("failed to defragment", "error" = error.to_string());
         return Err(Status::unknown(error.to_string()));
     }
-    let (after, in_use) = (member.store().size_bytes(), member.store().size_in_use_bytes());
+
+    let after = member.store().size_bytes();
+    let in_use = member.store().size_in_use_bytes();
     log::info!(
         "finished defragmenting directory",
         "path" = path,
@@ -206,25 +218,30 @@ pub async fn snapshot(call: Call, _: pb::SnapshotRequest, sink: Sink) -> Result<
     let check_permission = || -> Result<(), Status> {
         member.store().check_session(&caller, |permission| permission.admin()).or_status()
     };
+
     let transfer =
         member.snapshots.begin().ok_or_else(|| member.stats().overloaded(engine::limits::SNAPSHOTS))?;
     member.catch_up_as_leader().await?;
     let copy = member.pin_copy().await?;
     let source = copy.source();
     let version = member.store().storage_version().map(|v| v.to_string()).unwrap_or_default();
+
     let start = Instant::now();
-    let (total, size) = (source.len(), golang::size(source.len()));
+    let total = source.len();
+    let size = golang::size(source.len());
     log::info!(
         "sending database snapshot to client",
         "total-bytes" = total,
         "size" = size.clone(),
         "storage-version" = version.clone()
     );
+
     tokio::select! {
         sent = send_database(member, &copy, &version, &sink, &transfer, check_permission) => sent?,
         () = transfer.wait_evicted() => return Err(status::SNAPSHOT_TOO_SLOW),
         () = approaches_quota(member, source, &transfer) => return Err(status::SNAPSHOT_TOO_SLOW),
     }
+
     member.stats().metrics.etcd_disk_backend_snapshot_duration_seconds.observe_time(start.elapsed());
     log::info!(
         "successfully sent database snapshot to client",
@@ -239,10 +256,14 @@ pub async fn snapshot(call: Call, _: pb::SnapshotRequest, sink: Sink) -> Result<
 /// Waits until a slow download pins so many pages that the database approaches its quota.
 async fn approaches_quota(member: &Member, source: &SnapshotSource, transfer: &Transfer) {
     loop {
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        let (size, quota) = (member.store().size_bytes(), member.store().quota_bytes().unwrap_or(u64::MAX));
+        tokio::time::sleep(QUOTA_CHECK_INTERVAL).await;
+        let size = member.store().size_bytes();
+        let quota = member.store().quota_bytes().unwrap_or(u64::MAX);
         let retained = member.store().backend().retained_bytes_max(source);
-        if transfer.is_slow() && size > quota / 4 * 3 && retained > size / 8 {
+
+        let is_near_quota = size > quota / 4 * 3;
+        let pins_many_pages = retained > size / 8;
+        if transfer.is_slow() && is_near_quota && pins_many_pages {
             return;
         }
     }
@@ -256,13 +277,21 @@ async fn send_database(
     transfer: &Transfer,
     check_permission: impl Fn() -> Result<(), Status>,
 ) -> Result<(), Status> {
-    let (total, mut offset, mut sum) = (copy.source().len(), 0, Sha256::new());
+    let total = copy.source().len();
+    let mut offset = 0;
+    let mut sum = Sha256::new();
     while offset < total {
         check_permission()?;
+
         let copy = copy.clone();
         // Read one chunk at a time, so that no thread has to wait for the client.
-        let read =
-            member.background().run(move || (copy.read(offset).inspect(|piece| sum.update(piece)), sum));
+        let read = member.background().run(move || {
+            let piece = copy.read(offset);
+            if let Ok(piece) = &piece {
+                sum.update(piece);
+            }
+            (piece, sum)
+        });
         let (piece, summed) = read.await.ok_or(status::STOPPED)?;
         let mut piece = piece.map_err(|error| match error {
             CopyError::Suspect => status::SNAPSHOT_OF_SUSPECT,
@@ -272,12 +301,14 @@ async fn send_database(
             error => Status::unknown(error.to_string()),
         })?;
         sum = summed;
+
         while !piece.is_empty() {
             let blob = piece.split_to(piece.len().min(SNAPSHOT_CHUNK));
             offset += blob.len() as u64;
             send_part(sink, transfer, version, total - offset, blob).await?;
         }
     }
+
     log::info!(
         "sending database sha256 checksum to client",
         "total-bytes" = total,
@@ -339,9 +370,11 @@ pub async fn downgrade(call: Call, request: pb::DowngradeRequest) -> Result<pb::
     let member = &call.member;
     let action = DowngradeAction::try_from(request.action)
         .map_err(|_| Status::from_static(status::Code::Unknown, "etcdserver: unknown method"))?;
+
     member.linearize().await?;
     let members = member.store().members();
     let cluster = members.cluster_version.ok_or(status::CLUSTER_VERSION_UNAVAILABLE)?;
+
     if action == DowngradeAction::Cancel {
         let cancel = mpb::DowngradeInfoSetRequest { enabled: false, ver: String::new() };
         if let Err(status) = propose_downgrade(member, &cancel).await {

@@ -1,6 +1,8 @@
 //! Shared code of the lock and election services. They act as clients of their own member, and use Txn, Range and
 //! Watch.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use engine::status::{self, Code, OrStatus, Status};
 use engine::thread::watch::WatchStream;
@@ -20,16 +22,18 @@ use crate::rpc::{Call, Sink};
 
 /// TTL in seconds of leases that are created for clients without one.
 const SESSION_TTL: i64 = 60;
+/// Pause before the withdrawal of a claim is retried on an overloaded member.
+const CLEAN_UP_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Converts an error as in etcd, where these services use a client whose errors have the code Unknown. Only
 /// cancellation and deadlines keep their codes.
 ///
-/// A stop of etcd closes the connection of a call that waits. Clients repeat the call elsewhere only after that code,
-/// Unavailable, so a call that `waits` keeps it too.
+/// When etcd stops, it closes the connection of a waiting call, which the client sees as Unavailable. Clients retry at
+/// another member only after that code, so a call that `waits` keeps the code when this member stops.
 fn from_client(status: Status, waits: bool) -> Status {
     match status.code {
         Code::Canceled | Code::DeadlineExceeded => status,
-        _ if status.referral.is_some() || waits && status == status::STOPPED => status,
+        _ if status.referral.is_some() || (waits && status == status::STOPPED) => status,
         _ => Status { code: Code::Unknown, ..status },
     }
 }
@@ -44,7 +48,8 @@ where
     |call, request| {
         let method = Method::of_path(crate::rpc::path_of(&call.head));
         let waits = matches!(method, Some(Method::Lock | Method::ElectionCampaign));
-        let (member, work) = (call.member.clone(), handler(call, request));
+        let member = call.member.clone();
+        let work = handler(call, request);
         Box::pin(async move {
             let response = work.await.map_err(|status| from_client(status, waits))?;
             // The call may have waited for hours.
@@ -107,19 +112,22 @@ impl LocalClient {
     /// Waits for the first event of one of the watches, or until one ends. The caller then reads again.
     pub async fn wait_for_change(&self, specs: impl IntoIterator<Item = WatchSpec>) -> Result<(), Status> {
         let mut stream = self.watch(specs);
-        while self
-            .next(&mut stream)
-            .await?
-            .iter()
-            .all(|output| matches!(output.kind, Kind::Created | Kind::Progress))
-        {}
-        Ok(())
+        loop {
+            let outputs = self.next(&mut stream).await?;
+            let has_change =
+                outputs.iter().any(|output| !matches!(output.kind, Kind::Created | Kind::Progress));
+            if has_change {
+                return Ok(());
+            }
+        }
     }
 
     pub fn watch(&self, specs: impl IntoIterator<Item = WatchSpec>) -> WatchStream {
         self.call.audited.begin_wait();
         let stream = self.call.member.hub().open(self.call.meter.memory());
-        specs.into_iter().for_each(|spec| stream.sender().add(self.session.clone(), spec));
+        for spec in specs {
+            stream.sender().add(self.session.clone(), spec);
+        }
         stream
     }
 
@@ -159,7 +167,7 @@ impl ClaimClient for LocalClient {
             let result = member.propose(&auth_info, Field::Txn, &request).await;
             if matches!(&result, Err(status) if *status == status::TOO_MANY_REQUESTS) {
                 // A claim that stays would block its lock for as long as its lease lives.
-                tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+                tokio::time::sleep(CLEAN_UP_RETRY_PAUSE).await;
             } else if !is_outdated(member, &auth_info, &result) {
                 return;
             }
@@ -178,16 +186,19 @@ impl ClaimClient for LocalClient {
                 return Err(error);
             }
         }
+
         let end = claim::prefix_end(prefix);
         let check =
             || member.store().check_session(&self.session, |permission| permission.read(prefix, &end));
         check().or_status()?;
+
         member.stats().count_reads(1);
         let kv = member.store().kv();
         // A name may be the prefix of many other keys, which are all visited to find the oldest.
         if kv.is_short(&claim::oldest(prefix), crate::rpc::KEYS_PER_LOOP_MAX) {
             return read(kv);
         }
+
         let kv = kv.clone();
         let result = self.call.long_read(move |_| read(&kv)).await?;
         // The permission may have been revoked while the read was waiting for a thread.

@@ -8,32 +8,35 @@ use grpc::message::{LazyRecords, Records};
 use grpc::refusals::Refusals;
 use mvcc::LazyRange;
 
-struct StoredRecords(Box<LazyRange>, Arc<Refusals>);
+struct StoredRecords {
+    range: Box<LazyRange>,
+    refusals: Arc<Refusals>,
+}
 
 /// Returns the records of `range` for a response.
 pub fn of(range: Box<LazyRange>, refusals: Arc<Refusals>) -> Records {
-    Records::Lazy(Box::new(StoredRecords(range, refusals)))
+    Records::Lazy(Box::new(StoredRecords { range, refusals }))
 }
 
 impl LazyRecords for StoredRecords {
     fn remaining(&self) -> usize {
-        self.0.len()
+        self.range.len()
     }
 
     fn encoded_len(&self) -> usize {
-        self.0.encoded_len()
+        self.range.encoded_len()
     }
 
     fn last_key(&self) -> Option<Bytes> {
-        self.0.last_key().cloned()
+        self.range.last_key().cloned()
     }
 
     fn read(&mut self, out: &mut BytesMut, until: usize) -> Result<(), Status> {
-        self.0.read(out, until).map_err(|error| read_error(&error, &self.1))
+        self.range.read(out, until).map_err(|error| read_error(&error, &self.refusals))
     }
 
     fn fork(&self) -> Box<dyn LazyRecords> {
-        Box::new(StoredRecords(self.0.clone(), self.1.clone()))
+        Box::new(StoredRecords { range: self.range.clone(), refusals: self.refusals.clone() })
     }
 }
 

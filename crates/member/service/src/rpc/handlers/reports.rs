@@ -62,6 +62,7 @@ pub async fn status_or_report(call: Call, request: Request) -> Result<Message, S
     if !request.wants_load {
         return Ok(maintenance::status(call).await?.into_message());
     }
+
     call.require_admin().await?;
     let mut report = call.member.traffic.report();
     report.quotas = call.member.store().kv().fullest_prefixes(QUOTAS_MAX);
@@ -73,7 +74,8 @@ pub async fn status_or_report(call: Call, request: Request) -> Result<Message, S
 
 async fn connections(call: Call) -> Result<Message, Status> {
     call.require_admin().await?;
-    let (member, asking) = (call.member.clone(), call.remote);
+    let member = call.member.clone();
+    let asking = call.remote;
     let describe = move || serde_json::to_vec(&connections::report(&member, asking)).unwrap_or_default();
     let connections = call.member.background().run(describe).await.ok_or(STOPPED)?.into();
     Ok(Message::of(&Response { header: call.member.header(), connections, ..Response::default() }))

@@ -43,27 +43,32 @@ const SENT_IN_A_ROW_MAX: usize = 16;
 /// Many clients of the JSON gateway ignore `canceled`. Their stream therefore ends with an error if a watcher is canceled
 /// or refused for a reason that Go etcd does not have.
 pub fn watch(call: Call, messages: Messages) -> impl FnMut(&mut Context<'_>) -> PollMessage + Send + 'static {
-    let (member, meter) = (call.member.clone(), call.meter.clone());
+    let member = call.member.clone();
+    let meter = call.meter.clone();
     let uses_gateway = call.uses_gateway;
     let limit_bytes = crate::rpc::message_limit(&member);
     let mut stream = member.hub().open(meter.memory());
     let audited = call.audited.clone().into_watches();
     let spans = WatchSpans::of(&call.span);
-    let leaves = crate::rpc::steps::steer::watch_moves(&call, stream.sender());
+    let must_move = crate::rpc::steps::steer::watch_moves(&call, stream.sender());
     let mut requests =
         Box::pin(handle_requests(call, messages, stream.sender(), audited.clone(), spans.clone()));
+
     let mut sent_in_a_row = 0;
     let mut end = None;
+
     move |cx| loop {
         if let Some(status) = end.take() {
             return Poll::Ready(Some(Err(status)));
         }
+
         let may_send = sent_in_a_row < SENT_IN_A_ROW_MAX;
         if may_send && let Poll::Ready(responses) = stream.poll_next(cx) {
             let Some(Responses { outputs, memory, .. }) = responses else {
                 return Poll::Ready(Some(Err(status::STOPPED)));
             };
             sent_in_a_row += 1;
+
             if let Some(audited) = &audited {
                 outputs.iter().for_each(|output| audited.record_response(output));
             }
@@ -73,16 +78,22 @@ pub fn watch(call: Call, messages: Messages) -> impl FnMut(&mut Context<'_>) -> 
             if uses_gateway {
                 end = outputs.iter().find_map(revocation);
             }
-            // The client resumes from this notification. Its last event may have been compacted long ago.
+
+            // A stream moves to another member only after a progress notification, from which the client resumes. The
+            // revision of its last event may have been compacted long ago.
             let is_progress =
                 |output: &WatchOutput| matches!(output.kind, Kind::Progress) && output.watch_id < 0;
-            if leaves.as_ref().is_some_and(|leaves| outputs.iter().any(is_progress) && *leaves.borrow()) {
+            if let Some(must_move) = &must_move
+                && outputs.iter().any(is_progress)
+                && *must_move.borrow()
+            {
                 end = Some(status::SICK);
             }
-            return Poll::Ready(Some(Ok(
-                encode_outputs(&member, &meter, outputs, limit_bytes).holding(memory)
-            )));
+
+            let message = encode_outputs(&member, &meter, outputs, limit_bytes).holding(memory);
+            return Poll::Ready(Some(Ok(message)));
         }
+
         sent_in_a_row = 0;
         if let Poll::Ready(ended) = requests.as_mut().poll(cx) {
             return Poll::Ready(ended.err().map(Err));
@@ -106,8 +117,11 @@ async fn handle_requests(
     audited: Option<Arc<Watches>>,
     spans: Option<Arc<WatchSpans>>,
 ) -> Result<(), Status> {
+    let log_error = |status: &Status| crate::rpc::shapes::log_receive_error(&call.member, status, "watch");
     tokio::select! {
-        ended = read_requests(&call, messages, &sender, audited.as_deref(), spans.as_deref()) => ended.inspect_err(|status| crate::rpc::shapes::log_receive_error(&call.member, status, "watch")),
+        ended = read_requests(&call, messages, &sender, audited.as_deref(), spans.as_deref()) => {
+            ended.inspect_err(log_error)
+        }
         () = request_progress(&call.member, &sender) => Ok(()),
     }
 }
@@ -129,6 +143,7 @@ async fn read_requests(
             Err(status) if status == status::CANCELED => return Err(status::WATCH_CANCELED),
             Err(status) => return Err(status),
         };
+
         match call.decode_streamed::<pb::WatchRequest>(bytes).await?.request_union {
             Some(RequestUnion::CreateRequest(create)) => {
                 if let Some(spans) = spans {
@@ -159,6 +174,7 @@ async fn create(
         sender.refuse(Refusal::Other(status.as_rpc_error().into()));
         Ok(())
     };
+
     let key = if create.key.is_empty() { Bytes::from_static(b"\0") } else { create.key.clone() };
     if let Some(audited) = audited
         && let Err(status) =
@@ -166,6 +182,7 @@ async fn create(
     {
         return if call.uses_gateway { Err(status) } else { refuse(status) };
     }
+
     let caller = session(call).await;
     if let Some(audited) = audited {
         let user = caller.as_ref().map_or("", |(auth_info, _)| &auth_info.user);
@@ -175,6 +192,7 @@ async fn create(
         Ok((_, caller)) => caller,
         Err(status) => return refuse(status),
     };
+
     let filtered = |kind: FilterType| create.filters.contains(&i32::from(kind));
     let spec = WatchSpec {
         id: create.watch_id,
@@ -206,8 +224,11 @@ fn encode_outputs(member: &Member, meter: &Meter, outputs: Vec<WatchOutput>, lim
     let start = Instant::now();
     let outputs = mvcc::watch::merge(outputs);
     let mut batch = Batch::with_capacity(outputs.iter().map(buffer_bytes).sum());
-    let (mut batches, mut events, mut controls) = (0, 0, 0);
+    let mut batches = 0;
+    let mut events = 0;
+    let mut controls = 0;
     let header = member.bare_header().unwrap_or_default();
+
     for mut output in outputs {
         let responses = output.response_count();
         match &output.kind {
@@ -223,9 +244,11 @@ fn encode_outputs(member: &Member, meter: &Meter, outputs: Vec<WatchOutput>, lim
             }
             Kind::Created | Kind::Refused(_) | Kind::Canceled | Kind::Revoked(_) => controls += responses,
         }
+
         let header = pb::ResponseHeader { revision: output.revision, ..header };
         encode(header, output, limit_bytes, &mut batch);
     }
+
     member.stats().observe_watch_responses(start, batches, events, controls);
     Message::Batch(batch)
 }
@@ -274,7 +297,7 @@ fn encode(header: pb::ResponseHeader, output: WatchOutput, limit_bytes: usize, b
         Kind::Revoked(reason) => {
             response.canceled = true;
             if reason == mvcc::watch::TOO_LONG {
-                // etcd's Go client drops the reason. Only this field makes it report an error, and its user read again.
+                // etcd's Go client drops the reason. Only this field makes it report an error, so that its user reads again.
                 response.compact_revision = output.revision + 1;
             }
             response.cancel_reason = reason.into_owned();
@@ -319,6 +342,7 @@ fn encode_split(
     if overhead_bytes + events.encoded_len() < limit_bytes {
         return add(batch, &response, events.encoded());
     }
+
     let parts = events.fragments(overhead_bytes, limit_bytes);
     let last = parts.len() - 1;
     for (at, part) in parts.into_iter().enumerate() {

@@ -31,7 +31,10 @@ impl Call {
                 list.read_all().map(MaybeLazyRange::InMemory)
             }
             Ok(list @ MaybeLazyRange::Lazy(_)) if self.knows_of_damage() => {
-                Box::pin(self.read_on_trial(std::slice::from_ref(query))).await?.map_or(Ok(list), Err)
+                match Box::pin(self.read_on_trial(std::slice::from_ref(query))).await? {
+                    Some(damage) => Err(damage),
+                    None => Ok(list),
+                }
             }
             found => found,
         };
@@ -71,12 +74,14 @@ impl Call {
         if reads.is_empty() {
             return Ok(());
         }
+
         let store = self.member.store();
         if store.check(auth_info.identity(), &check).is_err() {
             // This member may not have applied the latest permissions.
             Box::pin(self.member.linearize()).await?;
             store.check(auth_info.identity(), check).or_status()?;
         }
+
         let Some(damage) = Box::pin(self.read_on_trial(&reads)).await? else { return Ok(()) };
         Err(Box::pin(self.explain_damage(damage.to_string(), reads)).await)
     }
@@ -85,7 +90,8 @@ impl Call {
         self.member.store().check(auth_info.identity(), |permission| permission.read(key, b"")).is_ok()
     }
 
-    /// The data status follows a failed read only after up to a second.
+    /// Returns whether the database is known to be damaged. The store is asked too, because the data status reflects a
+    /// failed read only after up to a second.
     fn knows_of_damage(&self) -> bool {
         self.member.store().kv().has_met_damage() || self.member.database().is_damaged()
     }

@@ -43,14 +43,19 @@ fn count_fields(part: Part, mut message: &[u8], mut left: usize) -> Option<usize
             }
             continue;
         }
+
         let len = encoding::decode_varint(&mut message).ok().and_then(|len| usize::try_from(len).ok());
         let Some((inner, rest)) = len.and_then(|len| message.split_at_checked(len)) else {
             return Some(left);
         };
         message = rest;
+
         let inner_part = match (part, tag) {
+            // Comparisons, and the range, put or delete of an operation.
             (Part::Txn, 1) | (Part::Operation, 1..=3) => Part::Plain,
+            // The operations of the two branches.
             (Part::Txn, 2 | 3) => Part::Operation,
+            // A nested txn.
             (Part::Operation, 4) => Part::Txn,
             _ => continue,
         };

@@ -13,7 +13,7 @@ fn operations(txn: &pb::TxnRequest) -> impl Iterator<Item = &Request> {
     txn.success.iter().chain(&txn.failure).filter_map(|operation| operation.request.as_ref())
 }
 
-/// Returns the key that stands for a txn: that of its first operation, or else of its first comparison.
+/// Returns the key that stands for a txn: the key of its first operation, or else of its first comparison.
 pub fn main_key(txn: &pb::TxnRequest) -> &[u8] {
     match operations(txn).next() {
         Some(Request::RequestRange(range)) => &range.key,

@@ -35,7 +35,7 @@ pub enum Conditions {
     },
 }
 
-/// The condition that a call fails.
+/// The condition that a call has not met.
 pub enum Unmet {
     Voter,
     RightData,
@@ -48,6 +48,7 @@ impl Conditions {
         if method.info().service == "grpc.health.v1.Health" {
             return Ok(Conditions::None);
         }
+
         let version = metadata(fields, "client-api-version")?;
         Ok(Conditions::Checked {
             client_requests: stats.client_requests(version.unwrap_or("unknown")),
@@ -74,6 +75,7 @@ impl Conditions {
         else {
             return Ok(());
         };
+
         client_requests.inc();
         if !served_by_learner && member.is_learner() {
             return Err(Unmet::Voter);
@@ -121,13 +123,15 @@ pub async fn leader_lost(call: &Call) {
     if !requires_leader(&call.head.fields) {
         return std::future::pending().await;
     }
-    let (leadership, election) =
-        (call.member.leadership(), Duration::from_millis(call.member.config().election_ms));
+    let leadership = call.member.leadership();
+    let election = Duration::from_millis(call.member.config().election_ms);
+
     let mut changes = call.member.leadership().subscribe();
     loop {
         // Waiting cannot fail, because the member owns the sender.
         let _ = changes.wait_for(|soft| soft.leader.is_none()).await;
         let found = changes.wait_for(|soft| !soft.leader.is_none());
+
         // Late heartbeats on a bad link do not start the whole wait again.
         let cut_off = leadership.sickness().filter(|sickness| sickness.ailment == node::Ailment::Link);
         let waited = cut_off.map_or(Duration::ZERO, |_| leadership.sickness_age().saturating_sub(election));

@@ -37,13 +37,16 @@ impl Call {
         let Some(session) = login.session.clone().await else { return Ok((self.auth_info().await?, None)) };
 
         // Each use extends a simple token, and clients that never log in again depend on that.
-        match login.has_expired.load(Relaxed) {
-            true => self.member.apply_access_changes().await?,
-            false => match self.auth_info().await {
+        if login.has_expired.load(Relaxed) {
+            self.member.apply_access_changes().await?;
+        } else {
+            match self.auth_info().await {
+                Ok(_) => {}
                 Err(status) if status == status::INVALID_AUTH_TOKEN => login.has_expired.store(true, Relaxed),
-                result => drop(result?),
-            },
+                Err(status) => return Err(status),
+            }
         }
+
         let AuthInfo { user, revision } = self.member.current_auth_info(&session)?;
         Ok((AuthInfo { user, revision: revision | NEVER_OLD }, Some(session)))
     }

@@ -92,6 +92,7 @@ impl Call {
 
     /// Waits until the response with these records may be built. A request is refused if it could write and then
     /// withhold its response.
+    ///
     /// A user whom `check` rejects causes no long read, and learns nothing about the size of the records.
     pub(in crate::rpc) async fn reserve_records(
         &self,

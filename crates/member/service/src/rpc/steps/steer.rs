@@ -74,7 +74,8 @@ pub fn is_movable(method: Method, head: &Head, uses_gateway: bool) -> bool {
     can_move(library_of(head, uses_gateway), Asked::Waiting { has_steps })
 }
 
-/// Returns a future that fails if another member should serve the request. Must be called before it has any effect.
+/// Returns a future that fails if another member should serve the request. Must be called before the request has any
+/// effect.
 #[inline]
 pub fn refusal(
     call: &Call,
@@ -88,19 +89,22 @@ pub fn refusal(
 
 #[cold]
 fn refuse(call: &Call, sickness: Sickness, request: &[u8]) -> Option<BoxFuture<'static, Result<(), Status>>> {
-    let (library, member) = (library_of(&call.head, call.uses_gateway), call.member.clone());
+    let library = library_of(&call.head, call.uses_gateway);
+    let member = call.member.clone();
     // An entry is a little longer than its request.
     let asked = Asked::Request {
         is_small: request.len() < node::LARGE_BYTES / 2,
         is_unary: kind_of(&call.head) == Some(Kind::Unary),
     };
+
     let action = decide(sickness, library, asked);
     if action != Action::Keep
         && may_have_other_endpoint(&member, &call.head, (library, call.remote), call.deadline, request)
     {
         return Some(ready(Err(referral(&member, sickness, library, asked))).boxed());
     }
-    // Its attempts must last until its deadline.
+
+    // The client waits in parts, because its limited number of attempts must last until its deadline.
     let time_left =
         call.deadline.map_or(member.request_timeout(), |at| at.saturating_duration_since(Instant::now()));
     let time = (time_left / 3).max(election_timeout(&member) / 2);
@@ -122,12 +126,14 @@ pub async fn wait_started(
     if !member.leadership().is_starting() {
         return Ok(());
     }
+
     let asked = match Method::of_path(path_of(head)) {
         Some(ClusterMemberList | MaintenanceHashKv | MaintenanceSnapshot | MaintenanceStatus) => {
             Asked::Inspection
         }
         _ => Asked::Leaderless,
     };
+
     let library = library_of(head, client.uses_gateway);
     let sickness = Sickness::alone(Ailment::Starting);
     let action = decide(sickness, library, asked);
@@ -139,6 +145,7 @@ pub async fn wait_started(
     {
         return Err(referral(member, sickness, library, asked));
     }
+
     let time_left = deadline.map(|at| at.saturating_duration_since(Instant::now()));
     let (time, status) = match action {
         Action::MoveInParts if kind_of(head) == Some(Kind::BidiStream) => {
@@ -152,7 +159,8 @@ pub async fn wait_started(
     tokio::time::timeout(time, member.leadership().wait_started()).await.map_err(|_| status)
 }
 
-/// Reconsiders a call that fails its conditions. A client tries its other endpoints before it hears of a missing leader.
+/// Reconsiders a call that fails its conditions. A client tries its other endpoints before it gets the error of a missing
+/// leader.
 #[cold]
 pub fn not_admitted(
     member: &Member,
@@ -168,11 +176,13 @@ pub fn not_admitted(
         }
         _ => Asked::Leaderless,
     };
+
     let action = match unmet {
         Unmet::Voter => return Err(status::NOT_FOR_LEARNER),
         Unmet::RightData => decide(Sickness::alone(Ailment::WrongData), library, asked),
         Unmet::Leader => action(member, library, asked),
     };
+
     match (action, asked) {
         (Action::Admit, _) => Ok(()),
         (Action::Refuse, _) if member.store().alarms().is_active(pb::AlarmType::Corrupt) => {
@@ -283,12 +293,13 @@ pub fn response(head: &Head, uses_gateway: bool, status: Status) -> StreamRespon
     } else {
         StreamResponse::Redirected
     };
+
     let Some(method) = status.referral.and_then(|_| Method::of_path(path_of(head))) else {
         return StreamResponse::Status(status);
     };
     match (library_of(head, uses_gateway), method.info().kind) {
         (Library::Other | Library::WithAlternative, _) => StreamResponse::Status(status),
-        // Reads, watches and keep-alives are repeated after any text, so they keep the clear one.
+        // Clients retry reads, watches and keep-alives after any error text, so these keep the text that explains the cause.
         (Library::Go, kind)
             if kind == Kind::BidiStream || matches!(method, Method::KvRange | Method::ClusterMemberList) =>
         {
@@ -301,19 +312,25 @@ pub fn response(head: &Head, uses_gateway: bool, status: Status) -> StreamRespon
 
 /// Returns whether a new stream is a watch that should try another endpoint.
 pub fn refuses_watch(call: &Call) -> bool {
-    let client = (library_of(&call.head, call.uses_gateway), call.remote);
-    action(&call.member, client.0, Asked::Watch { has_token: call.token().is_some() }) == Action::Move
+    let library = library_of(&call.head, call.uses_gateway);
+    let asked = Asked::Watch { has_token: call.token().is_some() };
+    action(&call.member, library, asked) == Action::Move
         && path_of(&call.head) == Method::Watch.info().path
-        && may_have_other_endpoint(&call.member, &call.head, client, None, &[])
+        && may_have_other_endpoint(&call.member, &call.head, (library, call.remote), None, &[])
 }
 
 /// Returns a channel that tells whether a watch stream must end at its next progress notification, and requests that
 /// notification. Returns `None` if the stream always stays.
 pub fn watch_moves(call: &Call, stream: WatchSender) -> Option<watch::Receiver<bool>> {
-    let (library, asked) =
-        (library_of(&call.head, call.uses_gateway), Asked::Watch { has_token: call.token().is_some() });
-    let (member, (moves, receiver)) =
-        can_move(library, asked).then(|| (call.member.clone(), watch::channel(false)))?;
+    let library = library_of(&call.head, call.uses_gateway);
+    let asked = Asked::Watch { has_token: call.token().is_some() };
+    if !can_move(library, asked) {
+        return None;
+    }
+
+    let member = call.member.clone();
+    let (moves, receiver) = watch::channel(false);
+
     tokio::spawn(async move {
         let follow = async {
             loop {
@@ -421,7 +438,8 @@ fn move_renewal(call: &Call, renewal: Renewal, asked: Asked) -> Option<Status> {
 /// Returns a channel with the error for a stream of a member that stops, or whose data is wrong. It is cheaper to poll with
 /// each message than the state that all streams share.
 pub fn eviction(call: &Call) -> oneshot::Receiver<Status> {
-    let (member, (mut sender, receiver)) = (call.member.clone(), oneshot::channel());
+    let member = call.member.clone();
+    let (mut sender, receiver) = oneshot::channel();
     tokio::spawn(async move {
         let status = tokio::select! {
             () = sender.closed() => return,

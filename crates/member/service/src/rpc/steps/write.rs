@@ -1,4 +1,4 @@
-//! The way of a client's write to the log: its turn, the quotas, and the proposal.
+//! The steps of a client's write on its way to the log: the wait for its turn, the quotas, and the proposal.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -30,6 +30,7 @@ impl Call {
         if member.quotas.is_some() || member.traffic.writes.are_being_canceled() {
             return Box::pin(self.write_to_the_end(span, auth_info, field, request, effort)).await;
         }
+
         let turn = member.traffic.writes.turn(member, &self.meter, effort).await?;
         let result = propose_if_it_fits(member, span, auth_info, field, request, effort).await;
         turn.end(member, result.is_ok());
@@ -46,9 +47,13 @@ impl Call {
         effort: Effort,
     ) -> Result<Response, Status> {
         let mut write = Reserved { member: &self.member, is_proposed: Arc::default(), work: None };
-        let (member, meter, is_proposed) =
-            (self.member.clone(), self.meter.clone(), write.is_proposed.clone());
-        let (span, auth_info, request) = (span.clone(), auth_info.clone(), request.clone());
+        let member = self.member.clone();
+        let meter = self.meter.clone();
+        let is_proposed = write.is_proposed.clone();
+        let span = span.clone();
+        let auth_info = auth_info.clone();
+        let request = request.clone();
+
         let work = async move {
             let next_turn = || member.traffic.writes.turn(&member, &meter, effort);
             let mut turn = Some(next_turn().await?);
@@ -61,6 +66,7 @@ impl Call {
                 Some(quotas) => quotas.admit(&member, &auth_info, &request, leave_window).await?,
                 None => None,
             };
+
             let turn = if let Some(turn) = turn { turn } else { next_turn().await? };
             is_proposed.store(true, Relaxed);
             let result = propose_if_it_fits(&member, &span, &auth_info, field, &request, effort).await;
@@ -99,6 +105,7 @@ impl Drop for Reserved<'_> {
     fn drop(&mut self) {
         let Some(work) = self.work.take().filter(|_| self.is_proposed.load(Relaxed)) else { return };
         self.member.traffic.writes.note_cancellation();
+
         let mut changes = self.member.leadership().subscribe();
         let before = *changes.borrow();
         // Dropping the work cancels a proposal that waits for a leader, and keeps a lost one from being repeated.
