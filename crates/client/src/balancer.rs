@@ -24,7 +24,7 @@ const PAUSE_FIRST: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Time that an endpoint gets before the next one is dialled too.
 const HEAD_START: Duration = Duration::from_millis(250);
-/// Further time that it gets if the next one has refused a call. A handshake with another region can take that long.
+/// Additional head start over an endpoint that has refused a call. A handshake with another region can take that long.
 const HEAD_START_OVER_REFUSAL: Duration = Duration::from_secs(1);
 /// The default of gRPC for Go for the time that a server gets to respond to a new connection, or to a ping.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -40,8 +40,9 @@ const STAY_TIME: Duration = Duration::from_secs(1);
 const LAST_RESULTS_TIME: Duration = Duration::from_secs(1);
 /// The window of a stream is large so that snapshots and long ranges do not wait for window updates.
 const HTTP2_DEFAULTS: Http2Settings = Http2Settings { stream_window_bytes: 4 << 20, pings_while_idle: false };
-/// The largest window of HTTP/2; those of the streams bound the memory. Calls whose responses are not read then do not block
-/// the others. The crate `h2` also closes a connection whose unread frames are many in relation to this window.
+/// The largest window that HTTP/2 permits. The windows of the streams bound the memory. Calls whose responses are not read
+/// then do not block the others. The crate `h2` also closes a connection whose unread frames are many in relation to this
+/// window.
 const CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;
 
 /// Settings of the HTTP/2 connections of a balancer.
@@ -136,14 +137,17 @@ impl Balancer {
             Some(Security::Unspecified) => settings.is_configured(),
             Some(Security::Plain) | None => false,
         };
+
         let dial_timeout = options.dial_limit().unwrap_or(RESPONSE_TIMEOUT);
         let dialer = |endpoint| Dialer::new(endpoint, uses_tls, settings.clone(), dial_timeout);
         let dialers: Vec<_> = endpoints.into_iter().map(dialer).collect();
+
         let state = State {
             faults: vec![None; dialers.len()],
             refusals: vec![None; dialers.len()],
             ..State::default()
         };
+
         let unless_zero = |time: Duration| Some(time).filter(|time| !time.is_zero());
         Balancer {
             dialers,
@@ -228,7 +232,9 @@ impl Balancer {
             if let Some(connection) = self.current() {
                 return Ok(connection);
             }
+
             let order = self.state.lock().dial_order();
+            // The number of leading positions in `order` that later ones no longer wait for.
             let failed = &watch::Sender::new(0);
             // The endpoints are dialled in order, but one that hangs does not hold up the others.
             let attempts = order.into_iter().enumerate().map(|(position, endpoint)| {
@@ -258,14 +264,16 @@ impl Balancer {
                 match self.dial(endpoint).await {
                     Ok((channel, socket)) => return Ok(self.set_current(channel, socket, endpoint)),
                     Err(DialError::Temporary(obstacle, reason)) => {
-                        self.add_failure(endpoint, obstacle, reason)
+                        self.add_failure(endpoint, obstacle, reason);
                     }
                     Err(DialError::Fault(fault)) => self.add_fault(endpoint, fault),
                 }
             }
+
             if let Some(fault) = self.state.lock().permanent_fault() {
                 return Err(Error::Tls(fault));
             }
+
             on_failure();
             sleep(pause).await;
             pause = (pause * 2).min(PAUSE_MAX);
@@ -333,11 +341,13 @@ impl Balancer {
         endpoint: usize,
     ) -> Connection {
         self.report(endpoint, &ConnectionEvent::Connected);
+
         let mut state = self.state.lock();
         state.serial += 1;
         state.next = endpoint + 1;
         state.last_failure = None;
         state.faults[endpoint] = None;
+
         let address = self.dialers[endpoint].endpoint.address.clone();
         let stay = if state.recent_refusal(endpoint).is_some() { STAY_TIME } else { Duration::ZERO };
         let leave_from = (self.dialers.len() > 1).then(|| Instant::now() + stay);
@@ -362,6 +372,7 @@ impl Balancer {
         let (socket, mut check) = dialer.open(target).await?;
         let temporary =
             |error: tonic::transport::Error| DialError::Temporary(Obstacle::Closed, error.to_string());
+
         // Only used for the `:authority` header, since the connection is already open.
         let host = dialer.endpoint.socket_path().map_or(dialer.endpoint.address.as_str(), |_| "localhost");
         let scheme = if self.uses_tls { "https" } else { "http" };
@@ -373,9 +384,11 @@ impl Balancer {
         if let Some(interval) = self.ping_interval {
             tonic = tonic.http2_keep_alive_interval(interval).keep_alive_timeout(self.ping_timeout);
         }
+
         let channel = tonic.connect_with_connector(TonicConnector(Some(socket))).await;
         let _ = timeout(RESPONSE_TIMEOUT, check.wait_for(Option::is_some)).await;
         let result = check.borrow().clone();
+
         let unanswered = |obstacle, reason: &str| {
             DialError::Temporary(obstacle, format!("error reading server preface: {reason}"))
         };
@@ -400,7 +413,8 @@ impl State {
         self.refusals[endpoint].filter(|(_, at)| at.elapsed() < AVOID_TIME)
     }
 
-    /// Returns the endpoints in turn. Those whose members refuse calls come last, ordered by their prospects.
+    /// Returns the endpoints in round-robin order. Those whose members refuse calls come last, and among them those that
+    /// may recover come first.
     fn dial_order(&self) -> Vec<usize> {
         let count = self.refusals.len();
         let mut order: Vec<_> = (0..count).map(|position| (self.next + position) % count).collect();

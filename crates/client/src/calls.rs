@@ -34,7 +34,7 @@ calls! {
     /// Compacts the event history below a revision.
     NonRepeatable compact(CompactionRequest) -> CompactionResponse, "etcdserverpb.KV/Compact";
 
-    /// Creates a lease. If the request has to be repeated, an unused lease may remain until it expires.
+    /// Creates a lease. If the request has to be retried, an unused lease may remain until it expires.
     Repeatable lease_grant(LeaseGrantRequest) -> LeaseGrantResponse, "etcdserverpb.Lease/LeaseGrant";
     /// Revokes a lease and deletes its keys.
     Repeatable lease_revoke(LeaseRevokeRequest) -> LeaseRevokeResponse, "etcdserverpb.Lease/LeaseRevoke";

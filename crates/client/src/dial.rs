@@ -53,11 +53,20 @@ impl TlsSettings {
         TlsSettings::with_anonymity(options, false)
     }
 
-    /// Like [`TlsSettings::new`]. See [`Connector::anonymous`].
-    pub fn with_anonymity(options: &Options, is_anonymous: bool) -> Result<TlsSettings, tls::Error> {
-        let (files, flag_prefix) = (options.tls.clone(), options.flag_prefix);
-        let settings =
-            TlsSettings { files, flag_prefix, alpn: "h2", is_anonymous, connector: OnceLock::new() };
+    /// Like [`TlsSettings::new`], with a connector that is [anonymous](Connector::anonymous).
+    pub fn anonymous(options: &Options) -> Result<TlsSettings, tls::Error> {
+        TlsSettings::with_anonymity(options, true)
+    }
+
+    fn with_anonymity(options: &Options, is_anonymous: bool) -> Result<TlsSettings, tls::Error> {
+        let settings = TlsSettings {
+            files: options.tls.clone(),
+            flag_prefix: options.flag_prefix,
+            alpn: "h2",
+            is_anonymous,
+            connector: OnceLock::new(),
+        };
+
         if let Some(files) = &settings.files {
             settings.connector()?;
             if files.skip_verify && !files.ca_file.is_empty() {
@@ -71,8 +80,13 @@ impl TlsSettings {
 
     /// Returns the same settings with another ALPN protocol.
     pub fn with_alpn(&self, alpn: &'static str) -> TlsSettings {
-        let (files, flag_prefix) = (self.files.clone(), self.flag_prefix);
-        TlsSettings { files, flag_prefix, alpn, is_anonymous: self.is_anonymous, connector: OnceLock::new() }
+        TlsSettings {
+            files: self.files.clone(),
+            flag_prefix: self.flag_prefix,
+            alpn,
+            is_anonymous: self.is_anonymous,
+            connector: OnceLock::new(),
+        }
     }
 
     /// Returns whether endpoints without a scheme are dialled with TLS.
@@ -140,6 +154,7 @@ impl Dialer {
         if let Some(path) = self.endpoint.socket_path() {
             return attempt(Target::Unix(path)).await;
         }
+
         let addresses =
             self.within_timeout(nonblocking::net::dial_order(&self.endpoint.address, None)).await?;
         let mut unfinished = BTreeSet::from_iter(0..addresses.len());
@@ -192,6 +207,7 @@ impl Dialer {
             if !self.uses_tls {
                 return None;
             }
+
             let connector = self.settings.connector().ok()?;
             let session = self.race(|target| {
                 Box::pin(async move {
@@ -240,6 +256,7 @@ impl Dialer {
                 // A probe without TLS would wait in the server's queue, and count as a failed handshake later.
                 Err(_) => return Err(handshake_failed(Obstacle::SilentServer, &other("i/o timeout"))),
             };
+
         if let Some((obstacle, cause)) = self.advisor().explain(&error) {
             return Err(DialError::Fault(Fault { obstacle, ..self.fault(cause) }));
         }
@@ -259,12 +276,14 @@ impl Dialer {
             let cause = self.advisor().explain_tls_server(&self.endpoint, self.settings.is_configured());
             return self.speaks_tls(target).await.then(|| self.fault(cause));
         }
+
         // With TLS 1.3, the server reports only after the handshake that it refuses the client's certificate.
         if let NoHttp2::Failed(error) = error
             && let Some((obstacle, cause)) = self.advisor().explain(error)
         {
             return Some(Fault { obstacle, ..self.fault(cause) });
         }
+
         let socket = timeout(PROBE_TIMEOUT, self.socket(target)).await.ok()?.ok()?;
         let session = self.handshake(target, socket).await.ok()?;
         let error = timeout(PROBE_TIMEOUT, exchange_prefaces(session)).await.ok()?.err()?;
@@ -323,6 +342,7 @@ async fn exchange_prefaces(mut socket: impl Socket) -> Result<(), tls::Error> {
     // If writing fails because the server has closed the connection, reading returns the reason.
     let _ = socket.write_all(CLIENT_PREFACE).await;
     let _ = socket.flush().await;
+
     let mut response = [0; 5];
     socket.read_exact(&mut response).await.map_err(|error| tls::Error::from(&error))?;
     match response[3..] == SETTINGS || response == *b"HTTP/" {
@@ -338,6 +358,7 @@ fn describe(operation: &str, error: &(dyn std::error::Error + 'static)) -> DialE
         cause = inner;
     }
     let text = cause.to_string();
+
     // Only the resolver fails without a code.
     let Some(error) = cause.downcast_ref::<io::Error>().filter(|error| error.raw_os_error().is_some()) else {
         return dial_failed(Obstacle::UnknownName, &format!("{operation}: {text}"));

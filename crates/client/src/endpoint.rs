@@ -20,7 +20,7 @@ pub(crate) enum Security {
 }
 
 impl Endpoint {
-    /// Parses an endpoint. Ignores surrounding spaces, a user and password before the host, and all after the port.
+    /// Parses an endpoint. Ignores surrounding spaces, a user and password before the host, and everything after the port.
     pub fn parse(text: &str) -> Endpoint {
         let text = text.trim();
         if text.starts_with("unix:") {
@@ -29,11 +29,13 @@ impl Endpoint {
         if let Some(path) = text.strip_prefix("unixs:") {
             return Endpoint { address: format!("unix:{path}"), security: Security::Tls };
         }
+
         let (security, bare) = match text.split_once("://") {
             Some((scheme, bare)) if scheme.eq_ignore_ascii_case("https") => (Security::Tls, bare),
             Some((scheme, bare)) if scheme.eq_ignore_ascii_case("http") => (Security::Plain, bare),
             _ => (Security::Unspecified, text),
         };
+
         let host =
             bare.split(['/', '?', '#']).next().filter(|host| !host.is_empty() && !bare.contains("://"));
         let host = host.and_then(|host| host.rsplit('@').next());

@@ -35,6 +35,17 @@ pub enum Error {
     WatchRefused(String),
 }
 
+impl Error {
+    /// Returns the text that the server has sent, or an empty one if the error has another source.
+    pub(crate) fn server_message(&self) -> &str {
+        match self {
+            Error::Server(status) => status.message(),
+            Error::WatchRefused(reason) => reason,
+            _ => "",
+        }
+    }
+}
+
 impl From<Status> for Error {
     fn from(status: Status) -> Error {
         match status.code() {
@@ -76,11 +87,13 @@ pub(crate) fn with_go_text(status: Status) -> Status {
     if status.code() == Code::Cancelled && is_timeout {
         return Status::deadline_exceeded("context deadline exceeded");
     }
+
     // An error of the server has no source.
     let is_local = std::error::Error::source(&status).is_some();
     if is_local && matches!(status.code(), Code::Unknown | Code::Internal) {
         return Status::unavailable(status.message());
     }
+
     let sizes =
         status.message().strip_prefix("Error, decoded message length too large: found ").and_then(|rest| {
             let (found, limit) = rest.split_once(" bytes, the limit is: ")?;

@@ -48,6 +48,7 @@ impl Advisor<'_> {
                 "{file} of {prefix}cacert does not contain the CA that issued it, so give the file of that CA"
             ),
         };
+
         let (what, advice) = match defect {
             Defect::UnknownAuthority => ("is not trusted", trust.as_str()),
             Defect::Expired => ("cannot be used now", "renew it, or correct the clock of this machine"),

@@ -39,7 +39,7 @@ pub enum Update {
     /// The key was deleted. Only `key` and `mod_revision` are set.
     Delete(KeyValue),
     /// The puts since the last reset are all keys of the prefix at one revision. Changes follow. If the cluster was restored
-    /// while they were read, they may be from both histories, and a reset follows at once.
+    /// while they were read, they may be from both before and after the restore, and a reset follows at once.
     Synced,
 }
 
@@ -62,7 +62,7 @@ pub(crate) async fn start(client: Client, prefix: &[u8]) -> Result<Updates, Erro
 struct Follower {
     prefix: Prefix,
     watcher: Watcher,
-    /// Of the keys that were returned since the last reset. `None` until that reset is returned.
+    /// The digest of the keys that were returned since the last reset. `None` until that reset is returned.
     digest: Option<Digest>,
     /// The keys that remain to be returned before the events.
     listing: Option<Pages>,
@@ -93,6 +93,7 @@ impl Follower {
             Err(error) if matches!(error.kind(), ErrorKind::Compacted | ErrorKind::FutureRevision) => {}
             Err(error) => return Err(error),
         }
+
         self.start_over().await?;
         Ok(Vec::new())
     }
@@ -190,10 +191,12 @@ impl Pages {
                     self.advance(&response.kvs, response.more);
                     return Ok(Some(response.kvs));
                 }
+                // The next attempt asks for fewer keys.
                 Err(error) if error.kind() == ErrorKind::MessageTooLarge && self.keys_max > 1 => {}
                 Err(error) if is_transient(&error) => tokio::time::sleep(PAUSE_BEFORE_RETRY).await,
                 Err(error) => return Err(error),
             }
+
             self.keys_max = self.keys_max.div_ceil(4);
         }
         Ok(None)
@@ -244,6 +247,7 @@ impl Digest {
         if let Some(previous) = &event.prev_kv {
             self.sum = self.sum.wrapping_sub(self.hash(previous));
         }
+
         let is_delete = event.r#type() == EventType::Delete;
         let kv = event.kv.unwrap_or_default();
         if is_delete {

@@ -29,10 +29,12 @@ impl Client {
             // Go etcd only accepts HTTP/1 for this, so the connection for gRPC cannot be used.
             let settings = Arc::new(self.tls.with_alpn("http/1.1"));
             let socket = Balancer::new(&self.options, &settings).open_first().await?;
+
             let host = self.balancer.first_address();
             let failed = |error: &dyn std::error::Error| Error::from(Status::unavailable(error.to_string()));
             let request = http::Request::get(path).header(HOST, host).body(Empty::<Bytes>::new());
             let request = request.map_err(|error| failed(&error))?;
+
             let response = http1::send(Box::new(socket), request).await.map_err(|error| failed(&error))?;
             let (head, body) = response.into_parts();
             let body = http1::collect(body, BODY_BYTES_MAX, Duration::MAX, drop).await;

@@ -59,8 +59,8 @@ impl Kv {
 
     /// Deletes a key, and returns whether it has existed.
     pub async fn delete(&self, key: impl AsRef<[u8]>) -> Result<bool, Error> {
-        Ok(self.0.delete_range(DeleteRangeRequest { key: bytes(key), ..Default::default() }).await?.deleted
-            > 0)
+        let request = DeleteRangeRequest { key: bytes(key), ..Default::default() };
+        Ok(self.0.delete_range(request).await?.deleted > 0)
     }
 
     /// Deletes all keys that start with `prefix`, and returns their number. An empty prefix deletes all keys.

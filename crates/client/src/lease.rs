@@ -15,8 +15,8 @@ use crate::{Client, Error, Incoming};
 const METHOD: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 /// Pause after a failure, and shortest time between two renewals.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
-/// Pause after a refusal by a sick member. The renewal may already have waited there.
-const SICK_PAUSE: Duration = Duration::from_millis(100);
+/// Pause after a member has refused a renewal. The renewal may already have waited there.
+const REFUSAL_PAUSE: Duration = Duration::from_millis(100);
 /// Time for the first renewal if there is no dial timeout, as in etcd's client.
 const FIRST_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -62,14 +62,14 @@ impl Client {
     }
 }
 
-/// Renews a lease at the next endpoint, if there is one, after the time of `patience`. The connection to a member that hangs
+/// Renews a lease at the next endpoint, if there is one, after waiting for `delay`. The connection to a member that hangs
 /// would be given up only after a short lease has expired.
-async fn renew_elsewhere(client: &Client, id: i64, patience: Duration) -> Option<LeaseKeepAliveResponse> {
+async fn renew_elsewhere(client: &Client, id: i64, delay: Duration) -> Option<LeaseKeepAliveResponse> {
     if client.balancer.endpoint_count() < 2 {
         return None;
     }
     let silent = client.balancer.connection().await.ok()?;
-    tokio::time::sleep(patience).await;
+    tokio::time::sleep(delay).await;
     client.balancer.discard(&silent);
     client.lease_keep_alive_once(id).await.ok()
 }
@@ -81,14 +81,15 @@ impl KeepAlive {
     /// # Errors
     /// [`Error::Tls`], or the error with which a member refused the last renewal before the lease expired.
     pub async fn next(&mut self) -> Result<Option<LeaseKeepAliveResponse>, Error> {
-        let mut refusal = None;
+        let mut last_error = None;
         loop {
             let expiry = self.expiry;
             let Ok(renewed) = tokio::time::timeout_at(expiry, self.renew()).await else {
-                return refusal.map_or(Ok(None), Err);
+                return last_error.map_or(Ok(None), Err);
             };
-            let is_sick = matches!(&renewed, Err(Error::Server(status)) if refusal_in(status).is_some());
-            refusal = match renewed {
+
+            let is_refused = matches!(&renewed, Err(Error::Server(status)) if refusal_in(status).is_some());
+            last_error = match renewed {
                 Ok(Some(response)) => return Ok(Some(response).filter(|response| response.ttl > 0)),
                 Ok(None) | Err(Error::Deadline) => None,
                 Err(Error::Server(status))
@@ -99,8 +100,9 @@ impl KeepAlive {
                 Err(error @ Error::Server(_)) => Some(error),
                 Err(error) => return Err(error),
             };
+
             self.stream = None;
-            self.due = Instant::now() + if is_sick { SICK_PAUSE } else { PAUSE_MIN };
+            self.due = Instant::now() + if is_refused { REFUSAL_PAUSE } else { PAUSE_MIN };
         }
     }
 
@@ -119,15 +121,19 @@ impl KeepAlive {
                 // The wait for a connection must not be subtracted from the new time to live.
                 self.client.balancer.connection().await?;
             }
+
             let sent_at = Instant::now();
-            let (client, id, patience) = (self.client.clone(), self.id, (self.expiry - sent_at) / 3);
+            let client = self.client.clone();
+            let id = self.id;
+            let failover_delay = (self.expiry - sent_at) / 3;
             let renewed = tokio::select! {
                 renewed = self.send() => renewed,
-                Some(response) = renew_elsewhere(&client, id, patience) => {
+                Some(response) = renew_elsewhere(&client, id, failover_delay) => {
                     self.stream = None;
                     Ok(Some(response))
                 }
             };
+
             match &renewed {
                 Ok(Some(response)) => {
                     let ttl = self.confirm(sent_at, response.ttl);
@@ -135,7 +141,7 @@ impl KeepAlive {
                 }
                 Ok(None) => {}
                 Err(error) => {
-                    self.client.renew_credentials(&error.to_string()).await?;
+                    self.client.renew_credentials(error.server_message()).await?;
                 }
             }
             renewed

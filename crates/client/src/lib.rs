@@ -99,6 +99,7 @@ impl Client {
         if options.endpoints.is_empty() {
             return Err(Error::NoEndpoints);
         }
+
         let tls = Arc::new(TlsSettings::new(&options)?);
         Ok(Client {
             balancer: Arc::new(Balancer::new(&options, &tls)),
@@ -214,6 +215,7 @@ impl Client {
     /// An error of the authentication, except "authentication is not enabled".
     pub async fn authenticate(&self) -> Result<(), Error> {
         let Some((name, password)) = self.options.user.clone() else { return Ok(()) };
+
         // Some versions of etcd reject even this call if it has an expired token.
         let anonymous = Client { tokens: Arc::default(), ..self.clone() };
         match anonymous.fetch_token(AuthenticateRequest { name, password }).await {

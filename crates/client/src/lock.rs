@@ -21,7 +21,8 @@ struct Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        let (revoke, ttl) = (self.session.end(), self.ttl);
+        let revoke = self.session.end();
+        let ttl = self.ttl;
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(async move { tokio::time::timeout(ttl, revoke).await });
         }
@@ -37,17 +38,17 @@ impl Client {
     pub async fn acquire(&self, name: impl AsRef<[u8]>, ttl: Duration) -> Result<LockGuard, Error> {
         let ttl = ttl.max(Duration::from_secs(1));
         let queue = async {
-            let lease = Lease {
-                session: Session::open(self, ttl.as_secs().try_into().unwrap_or(i64::MAX)).await?,
-                ttl,
-            };
+            let session = Session::open(self, ttl.as_secs().try_into().unwrap_or(i64::MAX)).await?;
+            let lease = Lease { session, ttl };
             let key = lease.session.join(name.as_ref(), Bytes::new()).await?;
             Ok::<_, Error>((lease, key))
         };
+
         // The client's timeout applies until the wait for the holder begins.
         let (lease, key) = tokio::time::timeout(self.timeout.unwrap_or(Duration::MAX), queue)
             .await
             .map_err(|_| Error::Deadline)??;
+
         tokio::select! {
             turn = lease.session.wait_for_turn(&key) => turn?,
             () = lease.session.expired() => return Err(Error::SessionExpired),

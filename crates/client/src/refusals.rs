@@ -1,7 +1,7 @@
-//! Takes a call from endpoint to endpoint while members refuse it.
+//! Moves a call from endpoint to endpoint while members refuse it.
 //!
-//! The call tries each endpoint once. It then waits at a member that may recover, because it no longer says that it has
-//! an alternative.
+//! The call tries each endpoint once. It then no longer announces an alternative, so that a member that may recover lets
+//! it wait.
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -48,7 +48,9 @@ impl Refusals {
     /// Records a refusal, and leaves its member unless the call has nowhere to go.
     pub fn add(&mut self, refusal: Refusal, connection: &Connection, balancer: &Balancer) -> Next {
         let is_repeated = self.by_endpoint.insert(connection.endpoint, refusal) == Some(refusal);
-        self.times_stuck += usize::from(is_repeated);
+        if is_repeated {
+            self.times_stuck += 1;
+        }
 
         let lasting = self.by_endpoint.values().filter(|refusal| **refusal == Refusal::Lasting).count();
         let endpoints = balancer.endpoint_count();

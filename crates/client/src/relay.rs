@@ -27,8 +27,8 @@ use crate::refusals::{Next, Refusals, refusal_in};
 use crate::retry::Delivery;
 use crate::{Client, Error, Options, error};
 
-/// The most that a member can send on a call whose responses are not read, and in one round trip. It exceeds the default
-/// limits of TCP on Linux.
+/// The maximum that a member can send on a call whose responses are not read, and in one round trip. It exceeds the
+/// default limits of TCP on Linux.
 pub const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 /// Capacity of the queue for the further requests of a call.
 const REQUESTS_MAX: usize = 16;
@@ -74,7 +74,7 @@ impl Relay {
         if options.endpoints.is_empty() {
             return Err(Error::NoEndpoints);
         }
-        let tls = Arc::new(TlsSettings::with_anonymity(&options, true)?);
+        let tls = Arc::new(TlsSettings::anonymous(&options)?);
         let http2 = Http2Settings { stream_window_bytes: STREAM_WINDOW_BYTES, pings_while_idle };
         Ok(Relay { route: Mutex::new(Route::new(&options, &tls, http2)), options, tls })
     }
@@ -83,15 +83,17 @@ impl Relay {
     /// TLS on or off are left out. If none remains, nothing changes.
     pub fn set_endpoints(&self, mut endpoints: Vec<String>) -> Option<Vec<String>> {
         let mut route = self.route.lock();
-        endpoints.retain(|text| match Endpoint::parse(text).security {
+        let uses_tls = |text: &str| match Endpoint::parse(text).security {
             Security::Unspecified => self.tls.is_configured(),
             security => security == Security::Tls,
-        } == route.balancer.uses_tls);
+        };
+        endpoints.retain(|text| uses_tls(text) == route.balancer.uses_tls);
         endpoints.sort();
         endpoints.dedup();
         if endpoints.is_empty() || endpoints == route.endpoints {
             return None;
         }
+
         let options = Options { endpoints, ..self.options.clone() };
         *route = Route::new(&options, &self.tls, route.balancer.http2);
         Some(options.endpoints)
@@ -117,6 +119,7 @@ impl Relay {
             let connected = tokio::time::timeout_at(connect_until, route.balancer.connection()).await;
             let Ok(Ok(connection)) = connected else { return Err(Status::unavailable(NO_CONNECTION)) };
             let connection = refusals.prepare(connection);
+
             let (sender, body) = request_body(first.clone(), is_streaming);
             let mut metadata = metadata.clone();
             if connection.has_alternative() {
@@ -126,6 +129,7 @@ impl Relay {
                 Ok(body) => return Ok((sender, Responses { body, link: Link { route, connection } })),
                 Err(status) => status,
             };
+
             if let Some(refusal) = refusal_in(&status) {
                 if refusals.add(refusal, &connection, &route.balancer) != Next::Endpoint {
                     return Err(status);
@@ -134,6 +138,7 @@ impl Relay {
                 connect_until = tokio::time::Instant::now() + CONNECT_TIMEOUT;
                 continue;
             }
+
             match Delivery::of(&status) {
                 Delivery::NotSent => {}
                 Delivery::Refused if !was_refused => was_refused = true,
@@ -209,6 +214,7 @@ impl Route {
             Some(local) => Status::unavailable(local.message()),
             None => status,
         };
+
         if refusal_in(&status).is_some() {
             self.balancer.switch_after(&status, connection);
         } else if status.code() == Code::Unavailable {
@@ -251,11 +257,13 @@ async fn send(
     *request.headers_mut() = metadata;
     request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     request.headers_mut().insert(TE, HeaderValue::from_static("trailers"));
+
     let mut channel = connection.channel.clone();
     let failed = |error: tonic::transport::Error| Status::from_error(Box::new(error));
     poll_fn(|cx| channel.poll_ready(cx)).await.map_err(failed)?;
     let response = async { channel.call(request).await.map_err(failed) };
     let (head, body) = connection.unless_closed(response).await?.into_parts();
+
     match Status::from_header_map(&head.headers) {
         Some(status) => Err(status),
         None if head.status.is_success() => Ok(body),
@@ -290,11 +298,12 @@ impl Responses {
             Some(Err(status)) => Some(status),
             None => None,
         };
-        match status
-            .unwrap_or_else(|| Status::unavailable("server closed the stream without sending trailers"))
-        {
-            status if status.code() == Code::Ok => Ok(None),
-            status => Err(self.link.route.on_failure(status, &self.link.connection)),
+
+        let status = status
+            .unwrap_or_else(|| Status::unavailable("server closed the stream without sending trailers"));
+        if status.code() == Code::Ok {
+            return Ok(None);
         }
+        Err(self.link.route.on_failure(status, &self.link.connection))
     }
 }

@@ -22,7 +22,7 @@ pub(crate) enum RetryPolicy {
     Repeatable,
     /// The call must not be executed twice.
     NonRepeatable,
-    /// A repeatable call with a stream. It is repeated for as long as servers are unavailable, and its failed attempts
+    /// A repeatable call with a stream. It is retried for as long as servers are unavailable, and its failed attempts
     /// are not reported.
     Stream,
 }
@@ -73,14 +73,15 @@ impl Client {
                 Err(self.balancer.timeout_error())
             }),
         };
-        // The error of a timeout has no room for its cause.
+
+        // `Error::Deadline` cannot carry a cause, so the refusal is reported separately.
         if let (Err(Error::Deadline), Some((address, status))) = (&result, &last_refusal) {
             self.report_failed_attempt(method, 0, Some(address), status);
         }
         result
     }
 
-    /// Stores the last refusal after which the call went on in `last_refusal`, with the address of its member.
+    /// Retries a call. `last_refusal` gets the latest refusal that did not end the call, with the address of its member.
     async fn call_with_retries<R, F: Future<Output = Result<R, Status>>>(
         &self,
         method: &'static str,
@@ -88,7 +89,8 @@ impl Client {
         send: impl Fn(Connection) -> F,
         last_refusal: &mut Option<(String, Status)>,
     ) -> Result<R, Error> {
-        let (mut attempts, mut was_refused) = (0, false);
+        let mut attempts = 0;
+        let mut was_refused = false;
         let mut refusals = Refusals::default();
         loop {
             let connection = refusals.prepare(self.balancer.connection().await?);
@@ -96,6 +98,7 @@ impl Client {
                 Ok(response) => return Ok(response),
                 Err(status) => status,
             };
+
             let refusal = refusal_in(&status);
             let next = refusal.map(|refusal| refusals.add(refusal, &connection, &self.balancer));
             if let Some(next @ (Next::Endpoint | Next::Stuck)) = next {
@@ -105,14 +108,18 @@ impl Client {
                 }
                 continue;
             }
-            // As in gRPC, these do not count as attempts, and a refusal is only ignored once.
+
+            // As in gRPC, requests that the transport has not delivered do not count as attempts. A refusal by the
+            // HTTP/2 layer is only ignored once.
             let delivery = Delivery::of(&status);
-            if delivery == Delivery::NotSent || delivery == Delivery::Refused && !was_refused {
-                was_refused |= delivery == Delivery::Refused;
+            let is_first_refusal = delivery == Delivery::Refused && !was_refused;
+            if delivery == Delivery::NotSent || is_first_refusal {
+                was_refused |= is_first_refusal;
                 self.balancer.discard(&connection);
                 tokio::time::sleep(PAUSE_BETWEEN_ATTEMPTS).await;
                 continue;
             }
+
             let status = match delivery {
                 Delivery::Possible => error::with_go_text(status),
                 _ => Status::unavailable(status.message()),
@@ -120,10 +127,12 @@ impl Client {
             if policy != RetryPolicy::Stream {
                 self.report_failed_attempt(method, attempts, Some(&connection.address), &status);
             }
+
             attempts += 1;
             let has_attempts = attempts < ATTEMPTS_MAX;
             self.balancer.switch_after(&status, &connection);
-            let may_repeat = match status.code() {
+
+            let may_retry = match status.code() {
                 _ if refusal == Some(Refusal::Lasting) => false,
                 Code::Unavailable if policy == RetryPolicy::Stream => true,
                 Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled => {
@@ -132,25 +141,27 @@ impl Client {
                 _ if method == AUTHENTICATE => has_attempts && status.message() == error::AUTH_OLD_REVISION,
                 _ => has_attempts && Box::pin(self.renew_credentials(status.message())).await?,
             };
-            if !may_repeat {
+            if !may_retry {
                 return Err(status.into());
             }
             tokio::time::sleep(PAUSE_BETWEEN_ATTEMPTS).await;
         }
     }
 
-    /// Returns whether a call that failed with `error` was rejected only for outdated credentials, and so may be
-    /// repeated. Requests a new token if the client has a password. A client that is known by its certificate needs
-    /// none, because the server looks up its user for each call.
-    pub(crate) async fn renew_credentials(&self, error: &str) -> Result<bool, Error> {
+    /// Returns whether a call to which the server has responded with `message` was rejected only for outdated
+    /// credentials, and so may be retried. Requests a new token if the client has a password. A client that is known by
+    /// its certificate needs none, because the server looks up its user for each call.
+    pub(crate) async fn renew_credentials(&self, message: &str) -> Result<bool, Error> {
         let has_password = self.options.user.is_some();
-        let is_outdated = error.ends_with(error::AUTH_OLD_REVISION)
-            || error.ends_with(error::INVALID_TOKEN)
-            || has_password && error.ends_with(error::USER_EMPTY);
+        let is_outdated = message.ends_with(error::AUTH_OLD_REVISION)
+            || message.ends_with(error::INVALID_TOKEN)
+            || (has_password && message.ends_with(error::USER_EMPTY));
         // A token from the options cannot be replaced.
-        if !is_outdated || !has_password && self.options.token.is_some() {
+        let has_fixed_token = !has_password && self.options.token.is_some();
+        if !is_outdated || has_fixed_token {
             return Ok(false);
         }
+
         self.authenticate().await?;
         Ok(true)
     }
@@ -163,7 +174,8 @@ impl Client {
         status: &Status,
     ) {
         if let Some(callback) = &self.options.on_failed_attempt {
-            let (endpoint, error) = (self.balancer.first_address(), &error::rpc_error_text(status));
+            let endpoint = self.balancer.first_address();
+            let error = &error::rpc_error_text(status);
             callback(&FailedAttempt { endpoint, peer, method, attempt, error });
         }
     }

@@ -36,6 +36,7 @@ impl Session {
         let client = client.clone().with_timeout(None);
         let granted = client.lease_grant(LeaseGrantRequest { ttl, id: 0 }).await?;
         let lease = granted.id;
+
         let (sender, expired) = watch::channel(false);
         let mut renewals = client.lease_keep_alive(lease);
         renewals.confirm(tokio::time::Instant::now(), granted.ttl);
@@ -71,7 +72,8 @@ impl Session {
     /// Stops the renewals at once, and returns a future that revokes the lease.
     pub(crate) fn end(&self) -> impl Future<Output = Result<(), Error>> + use<> {
         self.renewal_task.abort();
-        let (client, id) = (self.client.clone(), self.lease);
+        let client = self.client.clone();
+        let id = self.lease;
         async move { client.lease_revoke(LeaseRevokeRequest { id }).await.map(drop) }
     }
 
@@ -92,6 +94,7 @@ impl Session {
                 failure: vec![RequestOp { request: Some(Request::RequestRange(range::key(key.clone()))) }],
             })
             .await?;
+
         let found = response.responses.first().and_then(|op| match &op.response {
             Some(response_op::Response::ResponseRange(found)) => {
                 found.kvs.first().map(|kv| kv.create_revision)

@@ -2,31 +2,37 @@
 
 use nonblocking::net::Resolver;
 
+/// No SRV record lists a client endpoint of the cluster.
+#[derive(Debug, thiserror::Error)]
+#[error("dns lookup errors: {}", .causes.join(" and "))]
+pub struct LookupError {
+    /// Why each lookup has failed.
+    causes: Vec<String>,
+}
+
 /// Returns the client endpoints of the cluster in `domain`, those with TLS first. `name` distinguishes several clusters
 /// in one domain, and may be empty.
 ///
 /// # Errors
 /// There are no records.
-pub async fn endpoints(domain: &str, name: &str) -> Result<Vec<String>, String> {
+pub async fn endpoints(domain: &str, name: &str) -> Result<Vec<String>, LookupError> {
     lookup_endpoints(&Resolver::of_system(), domain, name).await
 }
 
-async fn lookup_endpoints(resolver: &Resolver, domain: &str, name: &str) -> Result<Vec<String>, String> {
-    let (mut endpoints, mut errors) = (Vec::new(), Vec::new());
+async fn lookup_endpoints(resolver: &Resolver, domain: &str, name: &str) -> Result<Vec<String>, LookupError> {
+    let mut endpoints = Vec::new();
+    let mut causes = Vec::new();
     for (scheme, service) in [("https", "etcd-client-ssl"), ("http", "etcd-client")] {
         match resolver.srv(&format!("_{}._tcp.{domain}", service_name(service, name))).await {
             Ok(records) => endpoints.extend(records.iter().map(|record| {
                 let target = record.target.to_ascii();
                 format!("{scheme}://{}:{}", target.trim_end_matches('.'), record.port)
             })),
-            Err(error) => errors.push(error),
+            Err(error) => causes.push(error),
         }
     }
-    if endpoints.is_empty() {
-        Err(format!("dns lookup errors: {}", errors.join(" and ")))
-    } else {
-        Ok(endpoints)
-    }
+
+    if endpoints.is_empty() { Err(LookupError { causes }) } else { Ok(endpoints) }
 }
 
 /// Returns the name of a DNS service, followed by the name of the cluster if there is one.
@@ -72,7 +78,7 @@ mod tests {
             ["http://m3.example.com:2379"]
         );
         assert_eq!(
-            lookup_endpoints(&resolver, "example.com", "red").await.unwrap_err(),
+            lookup_endpoints(&resolver, "example.com", "red").await.unwrap_err().to_string(),
             "dns lookup errors: lookup _etcd-client-ssl-red._tcp.example.com: no such host and lookup \
              _etcd-client-red._tcp.example.com: no such host"
         );

@@ -72,7 +72,7 @@ impl<R> Incoming<R> {
 }
 
 impl Client {
-    /// Requests a snapshot: the backend file of the member, followed by its SHA-256 hash. The request is repeated until
+    /// Requests a snapshot: the backend file of the member, followed by its SHA-256 hash. The request is retried until
     /// the first response arrives.
     ///
     /// # Errors
@@ -138,6 +138,7 @@ impl Client {
             let mut request = self.with_metadata(Box::pin(ReceiverStream::new(receiver)) as BoxStream<_>);
             // A member without a leader then refuses the stream.
             request.metadata_mut().insert("hasleader", AsciiMetadataValue::from_static("true"));
+
             let opened = self.open(connection.clone(), request, method).await;
             let rest = opened.inspect_err(|status| self.balancer.switch_after(status, &connection))?;
             Ok((sender, Responses { first: None, rest, origin: Some((self.balancer.clone(), connection)) }))

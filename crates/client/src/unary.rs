@@ -49,13 +49,15 @@ impl Client {
         decode: fn(Bytes) -> Result<AnyResponse, Status>,
     ) -> BoxFuture<'_, Result<AnyResponse, Error>> {
         Box::pin(async move {
-            let (size, max) = (request.len(), self.options.max_send_bytes);
+            let size = request.len();
+            let max = self.options.max_send_bytes;
             if size > max {
                 let text = format!("trying to send message larger than max ({size} vs. {max})");
                 let status = Status::resource_exhausted(text);
                 self.report_failed_attempt(method, 0, None, &status);
                 return Err(status.into());
             }
+
             let attempt =
                 |connection| async { decode(self.send(connection, method, request.clone()).await?) };
             self.call(method, policy, attempt).await
@@ -72,6 +74,7 @@ impl Client {
         if let Some(limit) = self.time_limit() {
             request.set_timeout(limit);
         }
+
         announce_alternative(&mut request, &connection);
         let mut grpc = self.grpc(&connection).await?;
         let response = pin!(grpc.unary(request, PathAndQuery::from_static(method), Encoded));

@@ -111,7 +111,7 @@ impl Watcher {
                 Received::Response(Ok(None)) => self.reopen_later().await,
                 Received::Response(Err(error)) if self.is_retryable(&error) => self.reopen_later().await,
                 Received::Response(Err(error)) => {
-                    if !self.renew_credentials(&error.to_string()).await? {
+                    if !self.renew_credentials(error.server_message()).await? {
                         return Err(error);
                     }
                     self.reopen_later().await;
@@ -121,13 +121,14 @@ impl Watcher {
         Ok(None)
     }
 
-    /// Renews the credentials if `error` rejects them. Returns whether the watch can continue on a new stream.
-    async fn renew_credentials(&mut self, error: &str) -> Result<bool, Error> {
+    /// Renews the credentials if the server's `message` rejects them. Returns whether the watch can continue on a new
+    /// stream.
+    async fn renew_credentials(&mut self, message: &str) -> Result<bool, Error> {
         if self.renewals == RENEWALS_MAX {
             return Ok(false);
         }
         self.renewals += 1;
-        match self.client.renew_credentials(error).await {
+        match self.client.renew_credentials(message).await {
             // The next stream is rejected too, which causes another login.
             Err(error) if self.is_retryable(&error) => Ok(true),
             result => result,
@@ -139,7 +140,7 @@ impl Watcher {
         match error {
             Error::Server(status) => {
                 matches!(status.code(), Code::Unavailable | Code::Internal | Code::Unknown | Code::Cancelled)
-                    || refusal_in(status).is_some() && self.client.endpoints().len() > 1
+                    || (refusal_in(status).is_some() && self.client.endpoints().len() > 1)
             }
             Error::Deadline => true,
             _ => false,
@@ -186,12 +187,14 @@ impl Watcher {
             }
             return Ok(Some(response));
         }
+
         if response.created {
             if self.create.start_revision == 0 {
                 self.create.start_revision = revision + 1;
             }
             return Ok(self.reports_streams.then_some(response));
         }
+
         let last_event = response.events.last().and_then(|event| event.kv.as_ref()).map(|kv| kv.mod_revision);
         let received = last_event.unwrap_or(revision);
         self.create.start_revision = self.create.start_revision.max(received + 1);
