@@ -7,7 +7,7 @@ use backend::Bucket;
 use backend::bolt::raw::{RawFile, Root};
 use backend::schema::{cluster, meta};
 use bytes::Bytes;
-use disk::Open;
+use disk::{Disk, Open};
 use replica::{Finding, Findings, Purpose, Reaction, Reading};
 use restore::source::Source;
 use store::{Member, Members, Version};
@@ -16,7 +16,7 @@ use crate::replay::Replayed;
 use crate::traces::Traces;
 use crate::{Input, Position, Report, Result, SnapshotOrigin, keys, requests};
 
-/// Older trees have hardly any pages left.
+/// Only this many trees of a file are tried, because older ones have hardly any pages left.
 const TREES_MAX: usize = 6;
 
 /// The state of a file after one commit.
@@ -47,11 +47,10 @@ impl Tree {
             is_proven,
             is_cut: false,
         };
-        for (key, value) in tree.table(Bucket::Meta).0 {
-            let number = value
-                .first_chunk()
-                .map_or(0, |bytes| u64::from_be_bytes(*bytes))
-                .min(keys::REVISION_MAX as u64);
+
+        for (key, value) in tree.records(Bucket::Meta) {
+            let stored = value.first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes));
+            let number = stored.min(keys::REVISION_MAX as u64);
             match &key[..] {
                 meta::CONSISTENT_INDEX => tree.index = number,
                 meta::EMULATION => tree.emulation = store::Emulation::parse(&value),
@@ -68,7 +67,7 @@ impl Tree {
     /// Fails if a newer etcd has written the tree. A version that only one of its two records names may be damaged.
     pub fn check_version(&self) -> Result<()> {
         let version_in = |bucket, name: &[u8]| {
-            let (_, value) = self.table(bucket).0.into_iter().find(|(key, _)| key == name)?;
+            let (_, value) = self.records(bucket).into_iter().find(|(key, _)| key == name)?;
             Version::parse(str::from_utf8(&value).ok()?)
         };
         let storage = version_in(Bucket::Meta, meta::STORAGE_VERSION);
@@ -80,6 +79,10 @@ impl Tree {
         }
     }
 
+    /// Returns the undamaged records of a small bucket.
+    pub fn records(&self, bucket: Bucket) -> Vec<(Bytes, Bytes)> {
+        self.table(bucket).0
+    }
     /// Returns the undamaged records of a small bucket, and whether these are all.
     pub fn table(&self, bucket: Bucket) -> (Vec<(Bytes, Bytes)>, bool) {
         let mut records = Vec::new();
@@ -95,6 +98,13 @@ impl Tree {
     }
 }
 
+/// Where a database file comes from.
+#[derive(Clone, Copy, PartialEq)]
+enum Provenance {
+    /// A continuous backup, whose hashes were verified.
+    Backup,
+    Unknown,
+}
 /// All that is left of a member.
 pub struct Evidence {
     pub(crate) input: Input,
@@ -109,7 +119,7 @@ pub struct Evidence {
     /// The highest revision of a record on any page, and the highest index in a name.
     pub(crate) revision: i64,
     named_index: u64,
-    /// Those of the first file.
+    /// The traces of writes in the first file.
     pub(crate) traces: Traces,
     /// The entry after which the database had another commit, whose root is lost.
     before_lost_commit: Option<u64>,
@@ -125,7 +135,7 @@ impl Evidence {
 
     /// Fails if nothing is left of the database and the log.
     pub fn check_has_data(&self) -> Result<()> {
-        if self.trees.is_empty() && self.revision == 0 && self.log.last().0.0 == 0 {
+        if self.trees.is_empty() && self.revision == 0 && self.last_log_index() == 0 {
             return Err("the files contain no data of etcd; check the path, or restore a backup".into());
         }
         Ok(())
@@ -133,21 +143,13 @@ impl Evidence {
 
     /// Like [`Evidence::read`], also for files without data, which a backup can replace.
     pub fn read_any(input: Input) -> Result<Evidence> {
-        let (disk, mut named_index) = (input.disk.clone(), 0);
+        let disk = input.disk.clone();
         let progress = (input.progress)("reading the log", 0);
         let Reading { log, findings } = Reading::of(disk.clone(), &input.database, input.wal_dir.as_deref())?;
         drop(progress);
-        if input.wal_dir.is_some() {
-            let index =
-                |name: &String| u64::from_str_radix(name.strip_suffix(".snap")?.split_once('-')?.1, 16).ok();
-            named_index = disk
-                .list(disk::parent(&input.database))
-                .unwrap_or_default()
-                .iter()
-                .filter_map(index)
-                .max()
-                .unwrap_or(0);
-        }
+        let named_index =
+            if input.wal_dir.is_some() { last_snap_index(&*disk, disk::parent(&input.database)) } else { 0 };
+
         let mut evidence = Evidence {
             input: input.clone(),
             findings,
@@ -160,48 +162,66 @@ impl Evidence {
             before_lost_commit: None,
             traces: Traces::default(),
         };
+
         // A crash can leave the database from the leader under this name.
         let received = input.database.with_file_name(wal::snap::received_db_name(raft::Index(named_index)));
-        [&input.database, &received]
-            .into_iter()
-            .filter(|path| disk.exists(path))
-            .try_for_each(|path| evidence.add_file(path, false))?;
-        if let Some(path) = &input.snapshot {
-            let (known, own) = (
-                evidence.trees.len(),
-                evidence.log.ids.map(|(id, _)| id.0).or(evidence.members().voters().next()),
-            );
-            evidence.add_file(path, input.snapshot_origin != SnapshotOrigin::Unknown)?;
-            if !evidence
-                .trees
-                .get(known)
-                .is_some_and(|tree| own.is_none_or(|id| members_of(tree).is_known_id(id)))
-            {
-                return Err(format!(
-                    "{} is no snapshot of a cluster with this member; leave it out",
-                    path.display()
-                )
-                .into());
-            }
-            evidence.snapshot = Some(evidence.trees[known].clone());
-            // A restore keeps ids and counts the entries anew, so the index of a snapshot may belong to another log.
-            let is_of_log = input.snapshot_origin == SnapshotOrigin::BackupOfLog
-                || requests::leads_to(&evidence.log, &evidence.trees[known]);
-            if input.wal_dir.is_some() && !is_of_log {
-                evidence.trees[known..].iter_mut().for_each(|tree| (tree.index, tree.is_proven) = (0, false));
+        for path in [&input.database, &received] {
+            if disk.exists(path) {
+                evidence.add_file(path, Provenance::Unknown)?;
             }
         }
+
+        if let Some(path) = &input.snapshot {
+            evidence.add_snapshot(path)?;
+        }
+
         evidence.trees.sort_by_key(|tree| Reverse(tree.index));
         Ok(evidence)
     }
 
-    fn add_file(&mut self, path: &Path, is_backup: bool) -> Result<()> {
+    /// Adds the older snapshot at `path`. Fails if it belongs to another cluster.
+    fn add_snapshot(&mut self, path: &Path) -> Result<()> {
+        let first_tree = self.trees.len();
+        let own_id = self.log.ids.map(|(id, _)| id.0).or(self.members().voters().next());
+        let provenance = match self.input.snapshot_origin {
+            SnapshotOrigin::Unknown => Provenance::Unknown,
+            SnapshotOrigin::Backup | SnapshotOrigin::BackupOfLog => Provenance::Backup,
+        };
+        self.add_file(path, provenance)?;
+
+        let knows_member = |tree: &Tree| own_id.is_none_or(|id| members_of(tree).is_known_id(id));
+        if !self.trees.get(first_tree).is_some_and(knows_member) {
+            return Err(format!(
+                "{} is no snapshot of a cluster with this member; leave it out",
+                path.display()
+            )
+            .into());
+        }
+        self.snapshot = Some(self.trees[first_tree].clone());
+
+        // A restore keeps ids and counts the entries anew, so the index of a snapshot may belong to another log.
+        let is_of_log = self.input.snapshot_origin == SnapshotOrigin::BackupOfLog
+            || requests::leads_to(&self.log, &self.trees[first_tree]);
+        if self.input.wal_dir.is_some() && !is_of_log {
+            for tree in &mut self.trees[first_tree..] {
+                tree.index = 0;
+                tree.is_proven = false;
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the trees of a database file, and raises the known revision to that of its records.
+    fn add_file(&mut self, path: &Path, provenance: Provenance) -> Result<()> {
         let source = Source::open(&*self.input.disk, path)?;
-        let is_proven = is_backup
+        let is_backup = provenance == Provenance::Backup;
+        let has_valid_hash =
             || source.has_hash && source.read(|_| Ok(())).and_then(|hash| source.check(hash)).is_ok();
+        let is_proven = is_backup || has_valid_hash();
         let file = Arc::new(RawFile::new(self.input.disk.open(path, Open::read())?));
         let mut trees =
             Vec::from_iter(file.stored_roots().into_iter().map(|root| Tree::new(&file, root, is_proven)));
+
         // A restore counts the entries anew, so trees from before it seem newer. No entry has followed one of term 1.
         let newest = trees.first().filter(|tree| tree.root.is_newest && !tree.root.is_damaged).cloned();
         let is_unused = self.log.is_restored
@@ -223,6 +243,7 @@ impl Evidence {
             {
                 self.before_lost_commit = Some(older.index);
             }
+
             let advance = (self.input.progress)("scanning all pages", file.size_bytes());
             let mut traces = Traces::default();
             // A scan does not look into inline buckets.
@@ -234,6 +255,7 @@ impl Evidence {
             // A snapshot of Go etcd can have free pages from commits after its own. That is a trace of writes, too.
             let roots =
                 file.scan(&mut |record| self.revision = self.revision.max(traces.add(&record)), &advance);
+
             traces.add_deletions(&self.log);
             let found = roots.into_iter().map(|id| Tree::new(&file, file.root(id), false));
             trees.extend(found.filter(|tree| !self.is_from_before_restore(tree, newest.as_ref())));
@@ -253,6 +275,7 @@ impl Evidence {
                 self.traces = traces;
             }
         }
+
         self.trees.append(&mut trees);
         self.files.push(file);
         Ok(())
@@ -264,17 +287,23 @@ impl Evidence {
         if self.log.is_restored && newest.is_some_and(|newest| tree.index > newest.index) {
             return true;
         }
+
         let (last_index, last_term) = self.log.last();
         if tree.index <= last_index.0 {
             return self.log.is_restored && self.log.contradicts(tree.index, tree.term);
         }
+
         let members = members_of(tree);
         let lacks_member =
             !members.list.is_empty() && self.log.ids.is_some_and(|(id, _)| !members.is_known_id(id.0));
         let may_continue_log = self.log.has_damaged_end && tree.term >= last_term.0;
-        lacks_member || self.log.is_restored && !may_continue_log
+        lacks_member || (self.log.is_restored && !may_continue_log)
     }
 
+    /// Returns the index of the last entry in the log.
+    pub(crate) fn last_log_index(&self) -> u64 {
+        self.log.last().0.0
+    }
     /// Returns the last entry of which there is a trace.
     pub(crate) fn last_index(&self) -> u64 {
         self.trees.iter().map(|tree| tree.index).fold(self.log.known_index.max(self.named_index), u64::max)
@@ -328,7 +357,8 @@ impl Evidence {
 
     /// Returns the members in the newest readable `.snap` file, and its index.
     fn members_of_snapshot(&self) -> Option<(Members, u64)> {
-        let (disk, dir) = (&*self.input.disk, disk::parent(&self.input.database));
+        let disk = &*self.input.disk;
+        let dir = disk::parent(&self.input.database);
         let names = disk.list(dir).ok()?;
         let snapshot = names
             .iter()
@@ -393,7 +423,9 @@ impl Evidence {
 
     /// Adds the reasons for which there may have been later writes than those of the replay.
     pub(crate) fn explain_end(&self, replayed: Option<&Replayed>, report: &mut Report) {
-        let (log, last, doubts) = (&self.log, self.log.last().0.0, &mut report.doubts);
+        let log = &self.log;
+        let last = self.last_log_index();
+        let doubts = &mut report.doubts;
         doubts.extend(restore::better_source(
             &*self.input.disk,
             &self.input.database,
@@ -403,10 +435,12 @@ impl Evidence {
         if self.input.wal_dir.is_none() {
             let is_proven =
                 self.trees.iter().any(|tree| tree.is_proven && Arc::ptr_eq(&tree.file, &self.files[0]));
-            return doubts.extend(
-                (!is_proven).then(|| "The file has no valid hash, so any value may have changed.".into()),
-            );
+            if !is_proven {
+                doubts.push("The file has no valid hash, so any value may have changed.".into());
+            }
+            return;
         }
+
         let from =
             replayed.map_or(self.trees.first().map_or(0, |tree| tree.index), |replayed| replayed.index);
         doubts.extend(
@@ -414,6 +448,7 @@ impl Evidence {
                 .iter()
                 .map(|gap| format!("The log lacks the entries {} to {}.", gap.start(), gap.end())),
         );
+
         let is_overtaken = self.last_index() > last
             || self.before_lost_commit >= Some(last)
             || replayed.is_some_and(|replayed| replayed.index == last && replayed.revision < self.revision);
@@ -425,12 +460,13 @@ impl Evidence {
         } else if log.has_damaged_end || is_overtaken {
             doubts.push(format!("The log is lost after entry {last}, so the last writes may be missing."));
         }
-        doubts.extend(
-            log.has_dropped_commits.then(|| "An earlier start has cut committed entries off the log.".into()),
-        );
+        if log.has_dropped_commits {
+            doubts.push("An earlier start has cut committed entries off the log.".into());
+        }
         if log.voter_count().unwrap_or_else(|| self.members().list.len()) > 1 || self.was_removed() {
             doubts.push("Other members may have later writes. If a quorum of them is intact, run 'etcdctl member replace' instead.".into());
         }
+
         let is_proven = replayed.is_some_and(|replayed| replayed.is_proven);
         for problem in self.findings.calling_for(Purpose::Salvage, Reaction::Warn) {
             match problem.finding {
@@ -444,15 +480,19 @@ impl Evidence {
     }
 }
 
+/// Returns the highest index in the name of a `.snap` file in `dir`, or 0.
+fn last_snap_index(disk: &dyn Disk, dir: &Path) -> u64 {
+    let index = |name: &String| u64::from_str_radix(name.strip_suffix(".snap")?.split_once('-')?.1, 16).ok();
+    disk.list(dir).unwrap_or_default().iter().filter_map(index).max().unwrap_or(0)
+}
+
 fn members_of(tree: &Tree) -> Members {
     let list = tree
-        .table(Bucket::Members)
-        .0
+        .records(Bucket::Members)
         .into_iter()
         .flat_map(|(_, json)| serde_json::from_slice::<Member>(&json));
     let removed = tree
-        .table(Bucket::MembersRemoved)
-        .0
+        .records(Bucket::MembersRemoved)
         .into_iter()
         .flat_map(|(id, _)| u64::from_str_radix(&String::from_utf8_lossy(&id), 16));
     Members {

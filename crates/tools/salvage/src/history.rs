@@ -49,14 +49,17 @@ impl Trail {
             }
             self.named = named;
         }
+
         let has_failed = condition == Condition::Revision(0) && write.value.is_none();
         if condition == Condition::Unknown && write.value.is_none() && stored.is_none() {
             self.is_doubtful |= exists;
             return;
         }
+
         if write.value == value && !has_failed {
             let had_doubt = self.is_doubtful && value.is_none();
-            self.is_doubtful = (self.newer.take().is_some() || had_doubt) && condition == Condition::Unknown;
+            let had_newer = self.newer.take().is_some();
+            self.is_doubtful = (had_newer || had_doubt) && condition == Condition::Unknown;
             self.is_past_record = value.is_some();
             return;
         }
@@ -67,11 +70,13 @@ impl Trail {
             Condition::Always => is_later,
             Condition::Revision(0) if exists || has_failed => return,
             Condition::Revision(0) => is_later,
-            Condition::Revision(named) if named < revision || named == revision && self.newer.is_some() => {
+            Condition::Revision(named) if named < revision || (named == revision && self.newer.is_some()) => {
                 return;
             }
             Condition::Revision(named) => {
-                exists && named == revision || !is_intact && (exists || self.newer.is_none())
+                let names_record = exists && named == revision;
+                let may_name_lost_record = !is_intact && (exists || self.newer.is_none());
+                names_record || may_name_lost_record
             }
             Condition::Unknown => false,
         };
@@ -91,14 +96,16 @@ pub fn last_gap(evidence: &Evidence) -> u64 {
 pub fn follow(evidence: &Evidence, tables: &Store, keys: &mut Keys<'_>, report: &mut Report) -> Result<()> {
     let _progress = (evidence.input.progress)("comparing with the log", 0);
     let log = &evidence.log;
-    let has_end = !log.has_damaged_end && log.last().0.0 >= evidence.last_index();
+    let has_end = !log.has_damaged_end && evidence.last_log_index() >= evidence.last_index();
     let final_after = if has_end { last_gap(evidence) } else { u64::MAX };
+
     let leases = BTreeSet::from_iter(tables.reader().leases().iter().map(|lease| lease.id));
     let grants = requests::after(log, keys.whole_index)
         .filter_map(|(entry, request)| Some((request.lease_grant?.id, entry.index.0)));
     let granted_at = BTreeMap::from_iter(grants);
     let has_lease =
         |id: i64, index: u64| leases.contains(&id) && granted_at.get(&id).is_none_or(|at| *at < index);
+
     let mut gate = Gate::new(evidence, tables)?;
     let mut trails = BTreeMap::from_iter(keys.newest.keys().map(|key| (key.clone(), Trail::default())));
     // For each lease that is gone, whether its revocation may have been denied.
@@ -110,15 +117,17 @@ pub fn follow(evidence: &Evidence, tables: &Store, keys: &mut Keys<'_>, report: 
             let is_checked = user != "root" && (!user.is_empty() || tables.reader().is_auth_enabled());
             *revoked.entry(id).or_insert(true) &= is_checked;
         }
-        let (index, operations) = (entry.index.0, operations(request));
+        let index = entry.index.0;
+        let operations = operations(request);
         // A put fails its whole transaction if its lease, or the value that it keeps, does not exist.
         let may_fail = operations.iter().any(|(operation, _)| match operation {
             Request::RequestPut(put) => {
-                put.ignore_value || put.ignore_lease || put.lease != 0 && !has_lease(put.lease, index)
+                put.ignore_value || put.ignore_lease || (put.lease != 0 && !has_lease(put.lease, index))
             }
             _ => false,
         });
         let is_admitted = !operations.is_empty() && !may_fail && gate.admits(&entry);
+
         for (operation, condition) in operations {
             let condition = if is_admitted { condition } else { Condition::Unknown };
             let follow = |key: &Bytes, trail: &mut Trail, value, lease| {
@@ -139,13 +148,27 @@ pub fn follow(evidence: &Evidence, tables: &Store, keys: &mut Keys<'_>, report: 
                     );
                 }
                 Request::RequestDeleteRange(delete) => {
-                    trails.range_mut(bounds(&delete)).for_each(|(key, trail)| follow(key, trail, None, 0));
+                    for (key, trail) in trails.range_mut(bounds(&delete)) {
+                        follow(key, trail, None, 0);
+                    }
                 }
                 _ => {}
             }
         }
     }
 
+    apply_trails(trails, &revoked, keys, report);
+    Ok(())
+}
+
+/// Takes the newer writes into `keys`, and lists the doubtful ones. `revoked` has, for each lease that is gone, whether its
+/// revocation may have been denied.
+fn apply_trails(
+    trails: BTreeMap<Bytes, Trail>,
+    revoked: &BTreeMap<i64, bool>,
+    keys: &mut Keys<'_>,
+    report: &mut Report,
+) {
     for (key, trail) in trails {
         if let Some(Write { index, value, lease }) = trail.newer {
             let revision = mvcc::Revision::new(i64::MAX, index as i64);
@@ -162,6 +185,7 @@ pub fn follow(evidence: &Evidence, tables: &Store, keys: &mut Keys<'_>, report: 
             );
             report.add(&key, if value.is_some() { Finding::FromLog } else { Finding::DeletedByLog });
         }
+
         match keys.newest.get_mut(&key).filter(|version| version.value.is_some()) {
             Some(_) if trail.is_doubtful => report.add(&key, Finding::Outdated),
             None if trail.is_doubtful => report.add(&key, Finding::Missing),
@@ -175,7 +199,6 @@ pub fn follow(evidence: &Evidence, tables: &Store, keys: &mut Keys<'_>, report: 
             _ => {}
         }
     }
-    Ok(())
 }
 
 /// Drops the deleted keys. Lists the values that the log should have but does not, and those that nothing confirms.
@@ -189,7 +212,8 @@ pub fn confirm(evidence: &Evidence, keys: &mut Keys<'_>, report: &mut Report) {
     }
     keys.newest.retain(|_, version| version.value.is_some());
 
-    let (mut logged, mut rewritten) = (HashSet::new(), HashSet::new());
+    let mut logged = HashSet::new();
+    let mut rewritten = HashSet::new();
     for (operation, _) in
         requests::after(&evidence.log, last_gap(evidence)).flat_map(|(_, request)| operations(request))
     {
@@ -205,23 +229,26 @@ pub fn confirm(evidence: &Evidence, keys: &mut Keys<'_>, report: &mut Report) {
     versions.sort_by_key(|(_, version)| Reverse(version.revision));
 
     // Entries have no revisions. The log reaches back as far as it has most of the values.
-    let (mut balance, mut best, mut covered) = (0_i64, 0, 0);
+    let mut balance = 0_i64;
+    let mut best = 0;
+    let mut covered = 0;
     for (at, (_, version)) in versions.iter().enumerate() {
         balance += if is_logged(version) { 1 } else { -1 };
         if balance > best {
-            (best, covered) = (balance, at);
+            best = balance;
+            covered = at;
         }
     }
+
     for (at, (key, version)) in versions.into_iter().enumerate() {
         if !is_logged(version) {
             let is_unchecked = version.integrity != Integrity::Verified;
             report.unchecked_values += usize::from(is_unchecked);
             let is_damaged = is_unchecked && at < covered && !rewritten.contains(key);
-            is_damaged
-                .then_some(Finding::MayBeDamaged)
-                .or(version.doubt)
-                .into_iter()
-                .for_each(|doubt| report.add(key, doubt));
+            let doubt = if is_damaged { Some(Finding::MayBeDamaged) } else { version.doubt };
+            if let Some(doubt) = doubt {
+                report.add(key, doubt);
+            }
         }
     }
 }

@@ -48,7 +48,7 @@ pub struct Version<'a> {
 #[derive(Default)]
 pub struct Keys<'a> {
     pub newest: BTreeMap<Bytes, Version<'a>>,
-    /// The keys with a newer record that is no use.
+    /// The keys with a newer record that is unusable.
     pub spoiled: BTreeMap<Bytes, Revision>,
     /// The entry up to which the keys come from a whole tree and a replay, or 0.
     pub whole_index: u64,
@@ -72,10 +72,10 @@ pub fn decode_untrusted(record: &Record<'_>) -> Option<(RecordKey, KeyValue)> {
         true => kv.version == 0 && !kv.key.is_empty(),
         // A restore raises the revision with an empty record.
         false => {
-            record.value.is_empty()
-                || kv.mod_revision == key.revision.main
-                    && (1..=kv.mod_revision).contains(&kv.create_revision)
-                    && (1..REVISION_MAX).contains(&kv.version)
+            let is_consistent = kv.mod_revision == key.revision.main
+                && (1..=kv.mod_revision).contains(&kv.create_revision)
+                && (1..REVISION_MAX).contains(&kv.version);
+            record.value.is_empty() || is_consistent
         }
     };
     is_valid.then_some((key, kv))
@@ -112,6 +112,7 @@ fn seems_intact(record: &Record<'_>) -> bool {
 }
 
 impl<'a> Keys<'a> {
+    /// Collects the newest record of each key. Unless the replay `is_current`, this also searches the free pages.
     pub fn gather(
         evidence: &'a Evidence,
         replayed: Option<&'a Replayed>,
@@ -121,8 +122,11 @@ impl<'a> Keys<'a> {
         let newest =
             evidence.trees.first().filter(|tree| replayed.is_none_or(|replayed| replayed.index < tree.index));
         let whole_index = replayed.filter(|_| newest.is_none()).map_or(0, |replayed| replayed.index);
-        let (mut keys, mut holes) = (Keys { whole_index, ..Keys::default() }, vec![Hole::default()]);
-        let (mut seen, tree) = (BTreeSet::new(), newest.or(replayed.map(|replayed| &replayed.tree)));
+        let mut keys = Keys { whole_index, ..Keys::default() };
+        let mut holes = vec![Hole::default()];
+        let mut seen = BTreeSet::new();
+        let tree = newest.or(replayed.map(|replayed| &replayed.tree));
+
         if let Some(tree) = tree {
             let repairs = newest.map(|tree| Repairs::of_tree(evidence, tree)).unwrap_or_default();
             let advance = (evidence.input.progress)("reading the keys", tree.file.size_bytes());
@@ -159,6 +163,7 @@ impl<'a> Keys<'a> {
             holes.extend(tree.is_cut.then(Hole::default));
             holes.sort();
         }
+
         if is_current {
             for (key, version) in &keys.newest {
                 if version.value.is_some() && evidence.traces.has_later(key, version.revision) {
@@ -167,6 +172,7 @@ impl<'a> Keys<'a> {
             }
             return keys;
         }
+
         let has_meta = |tree: &&Tree| tree.index > 0 || tree.compacted > 0 || !tree.root.is_damaged;
         let compacted = evidence
             .trees
@@ -183,6 +189,7 @@ impl<'a> Keys<'a> {
             holes.iter().any(|(from, to)| **from <= *key && to.as_deref().is_none_or(|to| key < to))
         };
         let doubt = |key: RecordKey| (key.revision.main <= compacted).then_some(Finding::MayBeDeleted);
+
         for file in replayed.map(|replayed| &replayed.tree.file).into_iter().chain(&evidence.files) {
             let mut repairs = Repairs::default();
             let mut add = |mut record: Record<'_>| {
@@ -195,19 +202,26 @@ impl<'a> Keys<'a> {
                 };
                 // Any other record that the tree lacks was compacted, because its key has changed again.
                 if key.tombstone || key.revision.main > compacted || is_in_hole(record.key) {
-                    seen.extend(keys.add(file, &record, doubt(key)).filter(|_| seems_intact(&record)));
+                    if let Some(revision) = keys.add(file, &record, doubt(key))
+                        && seems_intact(&record)
+                    {
+                        seen.insert(revision);
+                    }
                     repairs.add(&record);
                 }
             };
             file.scan(&mut add, &(evidence.input.progress)("searching free pages", file.size_bytes()));
             // A scan does not look into inline buckets.
-            file.stored_roots().iter().for_each(|root| _ = file.walk(root, Bucket::Key, &mut add));
+            for root in file.stored_roots() {
+                file.walk(&root, Bucket::Key, &mut add);
+            }
 
             repairs.search(evidence);
             for record in repairs.found() {
                 keys.add(file, &record, RecordKey::from_bytes(record.key).and_then(doubt));
             }
         }
+
         report.doubts.extend(describe(&holes));
         keys
     }
@@ -223,7 +237,7 @@ impl<'a> Keys<'a> {
         living
     }
 
-    /// Returns the revision of the record, or `None` if it is no use.
+    /// Keeps the record if it is the best of its key so far. Returns its revision, or `None` if it is unusable.
     pub fn add(
         &mut self,
         file: &'a RawFile,
@@ -237,11 +251,13 @@ impl<'a> Keys<'a> {
         if kv.key.is_empty() || !self.newest.get(&kv.key).is_none_or(is_better) {
             return Some(revision);
         }
+
         let integrity = record.integrity;
         if matches!(integrity, Integrity::Unchecked | Integrity::Suspect) && is_unreadable(&kv) {
             self.spoil(kv.key, revision);
             return None;
         }
+
         let place = if record.leaf == 0 {
             Place::Inline(record.value.to_vec())
         } else {

@@ -1,4 +1,4 @@
-//! Builds a database from the damaged files of a member, and says how good it is (docs/recovery.md).
+//! Builds a database from the damaged files of a member, and reports how good it is (docs/recovery.md).
 //!
 //! This crate is internal to Balsa. Its API may change in any release.
 //!
@@ -34,7 +34,7 @@ use self::replay::Replayed;
 pub use self::report::{Finding, Position, Report, Verdict};
 pub use self::survivor::Survivor;
 
-/// An error whose text says what to do.
+/// An error whose text tells the operator what to do.
 pub type Error = Box<dyn std::error::Error + Send + Sync>;
 /// The result of a call of this crate.
 pub type Result<T> = std::result::Result<T, Error>;
@@ -74,7 +74,8 @@ pub enum SnapshotOrigin {
 impl Input {
     /// Describes a data directory, without progress.
     pub fn of_dir(disk: Arc<dyn Disk>, dir: &Path) -> Input {
-        let (database, wal_dir) = (restore::snap_dir(dir).join("db"), Some(restore::wal_dir(dir)));
+        let database = restore::snap_dir(dir).join("db");
+        let wal_dir = Some(restore::wal_dir(dir));
         Input {
             disk,
             database,
@@ -90,7 +91,9 @@ impl Input {
 impl Evidence {
     /// Writes the best possible database to `out`, for a restore. It is not synced.
     pub fn salvage(&self, out: &Path) -> Result<Report> {
-        self.trees.first().map(Tree::check_version).transpose()?;
+        if let Some(tree) = self.trees.first() {
+            tree.check_version()?;
+        }
         let mut report = self.write_best(out)?;
         // The result may have other sources than the member's tree. Keys that it has lost keep their worse finding.
         if let Some(tree) = self.trees.iter().find(|tree| Arc::ptr_eq(&tree.file, &self.files[0])) {
@@ -107,6 +110,7 @@ impl Evidence {
         let replayed = replayed.map(|own| self.prefer_snapshot(own, out)).transpose()?;
         report.last_revision = replayed.as_ref().map_or(0, |replayed| replayed.revision).max(self.revision);
         self.explain_end(replayed.as_ref(), &mut report);
+
         // A lost end of the log may have enabled authentication.
         let is_guarded = |replayed: &Replayed| !self.log.has_damaged_end || !replayed.is_auth_prepared;
         let is_current =
@@ -116,10 +120,12 @@ impl Evidence {
         {
             return Ok(Report { keys, revision, index, ..report }.conclude(Verdict::Exact));
         }
+
         report.is_pieced_together = !is_current;
         let doubts = report.doubts.len();
         let tables = tables::gather(self, replayed.as_ref().filter(|_| is_current), &mut report)?;
         let has_same_tables = doubts == report.doubts.len();
+
         let mut keys = Keys::gather(self, replayed.as_ref(), is_current, &mut report);
         if is_current {
             stale::fill_from_log(self, &tables, &mut keys, &mut report)?;
@@ -130,13 +136,18 @@ impl Evidence {
         }
         keys.drop_damaged(replayed.as_ref(), &mut report);
         history::confirm(self, &mut keys, &mut report);
+
         report.index = self.last_index();
-        if let Some(replayed) = replayed.as_ref().filter(|_| {
-            is_current && has_same_tables && report.findings.is_empty() && keys.have_leases(&tables)
-        }) {
+        if let Some(replayed) = &replayed
+            && is_current
+            && has_same_tables
+            && report.findings.is_empty()
+            && keys.have_leases(&tables)
+        {
             return Ok(Report { keys: replayed.keys, revision: replayed.revision, ..report }
                 .conclude(Verdict::Complete));
         }
+
         // The result of the replay stays open as a source.
         if self.input.disk.exists(out) {
             self.input.disk.remove(out)?;
@@ -174,18 +185,21 @@ impl Evidence {
 
     /// Replays the log on the best tree. The last commit is the one that a disk tears, so the commit before it must agree.
     fn replay_best(&self, out: &Path, report: &mut Report) -> Result<Option<Replayed>> {
-        let (disk, second) = (&self.input.disk, out.with_extension("second"));
+        let disk = &self.input.disk;
+        let second = out.with_extension("second");
         let mut best: Option<Replayed> = None;
         for tree in self.starts() {
             let Some(first) = &best else {
                 best = replay::run(self, tree, out)?;
                 continue;
             };
+
             let is_stored = tree.is_some_and(|tree| tree.root.is_stored);
             let is_reached = self.is_reached_by(first);
-            if first.is_proven || is_reached && !is_stored {
+            if first.is_proven || (is_reached && !is_stored) {
                 break;
             }
+
             let other = match replay::run(self, tree, &second) {
                 Err(error) if is_reached => {
                     report
@@ -196,8 +210,10 @@ impl Evidence {
                 other => other?.filter(|other| self.is_reached_by(other)),
             };
             let Some(other) = other else { continue };
+
             if is_reached {
-                let (newer, older) = (Keys::living(&first.tree), Keys::living(&other.tree));
+                let newer = Keys::living(&first.tree);
+                let older = Keys::living(&other.tree);
                 if newer == older && tables::are_equal(&first.tree, &other.tree) {
                     break;
                 }
@@ -213,6 +229,7 @@ impl Evidence {
             disk.rename(&second, out)?;
             return Ok(Some(other));
         }
+
         if disk.exists(&second) {
             disk.remove(&second)?;
         }
@@ -223,7 +240,9 @@ impl Evidence {
 /// Salvages arbitrary bytes as a database and as a log. A result must open.
 pub fn fuzz(bytes: &[u8]) {
     let run = || -> Result<()> {
-        let (disk, dir, out) = (Arc::new(MemDisk::new(0)), Path::new("/d"), Path::new("/out"));
+        let disk = Arc::new(MemDisk::new(0));
+        let dir = Path::new("/d");
+        let out = Path::new("/out");
         let input = Input { drops_lost_auth: true, ..Input::of_dir(disk.clone(), dir) };
         for path in [&input.database, &restore::wal_dir(dir).join("0000000000000000-0000000000000000.wal")] {
             disk::create_dir_synced(&*disk, disk::parent(path), 0o700)?;

@@ -61,6 +61,7 @@ impl LostValues {
         if self.0.is_empty() {
             return Ok(());
         }
+
         for record in backend.range(Bucket::Key, b"", None) {
             let (key, value) = record?;
             if let Some(lost) = self.0.get(&KeyValue::decode(value)?.key)
@@ -69,6 +70,7 @@ impl LostValues {
                 backend.delete(Bucket::Key, &key);
             }
         }
+
         replay::put(backend, Bucket::Meta, meta::SCHEDULED_COMPACT, &Revision::new(revision, 0).to_bytes())?;
         backend.commit()?;
         // On a free page, a record without its value would pass for true history.

@@ -18,6 +18,8 @@ use crate::{Evidence, Finding, Report, Result, requests, tables};
 
 /// The TTL of a lease that is only known from its keys: that of the events of Kubernetes.
 const LOST_LEASE_SECONDS: i64 = 3600;
+/// A higher index is damage, and must not make the raised revision overflow.
+const INDEX_MAX: u64 = 1 << 40;
 
 pub fn write(
     evidence: &Evidence,
@@ -34,18 +36,22 @@ pub fn write(
             backend.put(bucket, key, value);
         }
     }
+
     for (key, &Version { lease: id, .. }) in keys.without_lease(tables) {
         let lease = proto::leasepb::Lease { id, ttl: LOST_LEASE_SECONDS, remaining_ttl: 0 };
         put(&mut backend, Bucket::Lease, &id.to_be_bytes(), &lease.encode_to_vec())?;
         report.add(key, Finding::LeaseLost);
     }
-    let (mut versions, mut references) = (Vec::from_iter(&keys.newest), References::default());
+
+    let mut versions = Vec::from_iter(&keys.newest);
+    let mut references = References::default();
     versions.sort_by_key(|(_, version)| version.revision);
     // No client must know a revision from the log with another value. Each entry has used at most one.
     let stored =
         versions.iter().map(|(_, version)| version.revision.main).filter(|main| *main < keys::REVISION_MAX);
     report.revision =
-        stored.fold(evidence.revision, i64::max) + evidence.last_index().min(1 << 40) as i64 + 1;
+        stored.fold(evidence.revision, i64::max) + evidence.last_index().min(INDEX_MAX) as i64 + 1;
+
     for (key, version) in versions {
         let mut revision = version.revision;
         if let Place::Log(_) = version.place {
@@ -60,10 +66,12 @@ pub fn write(
         report.keys += 1;
         put(&mut backend, Bucket::Key, &revision.to_bytes(), &kv.encode_to_vec())?;
     }
+
     if report.keys == 0 {
         return Err("no key is left in the files; restore a backup".into());
     }
     references.check(&keys, report);
+
     // As in a restore, an empty record holds the latest revision.
     report.revision += 1;
     let last = Revision::new(report.revision, 0).to_bytes();
@@ -76,7 +84,8 @@ fn read(evidence: &Evidence, key: &Bytes, version: &Version<'_>, revision: Revis
     match &version.place {
         Place::Inline(record) => KeyValue::decode(&record[..]).ok(),
         Place::Leaf(file, leaf) => {
-            let (mut found, wanted) = (None, revision.to_bytes());
+            let mut found = None;
+            let wanted = revision.to_bytes();
             file.leaf(*leaf, &mut |record| {
                 if record.key == wanted && found.is_none() && !record.integrity.is_damaged() {
                     found = keys::decode(&record).map(|(_, kv)| kv).filter(|kv| kv.key == key);
@@ -121,18 +130,17 @@ impl References {
         else {
             return;
         };
-        let (metadata, spec) = (&object["metadata"], &object["spec"]);
+        let metadata = &object["metadata"];
+        let spec = &object["spec"];
         self.uids.extend(metadata["uid"].as_str().map(String::from));
         let claim = (spec["persistentVolumeReclaimPolicy"] != "Retain").then_some(&spec["claimRef"]);
         for owner in metadata["ownerReferences"].as_array().into_iter().flatten().chain(claim) {
             if let [Some(uid), Some(kind), Some(name)] =
                 ["uid", "kind", "name"].map(|field| owner[field].as_str())
             {
-                self.needed
-                    .entry(uid.into())
-                    .or_insert_with(|| (format!("{kind} {name}"), Vec::new()))
-                    .1
-                    .push(key.clone());
+                let (_, dependents) =
+                    self.needed.entry(uid.into()).or_insert_with(|| (format!("{kind} {name}"), Vec::new()));
+                dependents.push(key.clone());
             }
         }
     }
@@ -142,8 +150,11 @@ impl References {
             report
                 .doubts
                 .push(format!("{} is missing or encrypted.", kubernetes::printable_line(owner.as_bytes())));
-            dependents.iter().for_each(|key| report.add(key, Finding::OwnerMissing));
+            for key in dependents {
+                report.add(key, Finding::OwnerMissing);
+            }
         }
+
         let registry = Registry::new("/registry");
         let namespaces =
             BTreeSet::from_iter(keys.newest.keys().filter_map(|key| registry.place(key)?.namespace));

@@ -49,7 +49,7 @@ impl Template {
 
         let wrong_bits = (checksum_of(&self.contents.key, &value) ^ self.checksum).count_ones();
         // If a second copy agrees with the record, the bit has flipped in the checksum itself.
-        let is_right = wrong_bits == 0 || wrong_bits == 1 && value == self.contents.value;
+        let is_right = wrong_bits == 0 || (wrong_bits == 1 && value == self.contents.value);
         is_right.then(|| Contents { key: self.contents.key.clone(), value })
     }
 }
@@ -99,6 +99,7 @@ impl Repairs {
             return;
         }
         let _progress = (evidence.input.progress)("searching copies of damaged records", 0);
+
         for (operation, _) in
             requests::after(&evidence.log, 0).flat_map(|(_, request)| requests::operations(request))
         {
@@ -106,6 +107,7 @@ impl Repairs {
                 self.try_value(&put.key, &put.value);
             }
         }
+
         for file in &evidence.files {
             if self.replacements.values().all(Option::is_some) {
                 return;
@@ -165,8 +167,8 @@ impl Repairs {
         });
         // An equal key proves the match. If the key itself may be damaged, the checksum decides, because the alternative
         // is to lose the record.
-        (contents.key == record.key || record.integrity == Integrity::Damaged && !is_other)
-            .then_some(contents)
+        let is_match = contents.key == record.key || (record.integrity == Integrity::Damaged && !is_other);
+        is_match.then_some(contents)
     }
 
     /// Returns the keys of the damaged records of a tree, as far as a checksum confirms their names.

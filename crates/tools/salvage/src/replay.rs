@@ -112,39 +112,33 @@ pub fn finish(backend: &mut Backend, version: Option<Version>) -> Result<()> {
     Ok(backend.commit()?)
 }
 
-/// Returns `None` if the tree turns out to be damaged, or not to be the start of this log.
+/// Copies `tree` to `out`, and applies the log. Returns `None` if the tree turns out to be damaged, or not to be the start of this log.
 pub fn run(evidence: &Evidence, tree: Option<&Tree>, out: &Path) -> Result<Option<Replayed>> {
-    let (disk, progress) = (&evidence.input.disk, evidence.input.progress);
+    let disk = &evidence.input.disk;
+    let progress = evidence.input.progress;
     let repairs = tree.map(|tree| Repairs::of_tree(evidence, tree)).unwrap_or_default();
     if tree.is_some_and(|tree| !is_whole(tree, &repairs, progress("checking a tree", tree.file.size_bytes())))
     {
         return Ok(None);
     }
+
     disk.open(out, Open::truncate(0o600))?;
-    let (mut backend, mut written) = (open(disk.clone(), out)?, Ok(()));
-    let mut copied = Copied::default();
-    if let Some(tree) = tree {
-        let advance = progress("copying the tree", tree.file.size_bytes());
-        for bucket in Bucket::ALL {
-            let holes = repairs.walk(tree, bucket, &mut |record| {
-                advance(record.value.len() as u64);
-                if written.is_ok() {
-                    written = copied.add(&mut backend, bucket, &record);
-                }
-            });
-            if !holes.is_empty() {
-                return Err(UNSTABLE.into());
-            }
+    let mut backend = open(disk.clone(), out)?;
+    let copied = match tree {
+        Some(tree) => {
+            copy(tree, &repairs, &mut backend, progress("copying the tree", tree.file.size_bytes()))?
         }
-    }
-    written?;
+        None => Copied::default(),
+    };
     backend.commit()?;
+
     let _progress = progress("applying the log", 0);
     let Ok(mut store) = open_store(backend) else { return Ok(None) };
     // An older tree, or none, lacks the later choices.
     if let Some(emulation) = evidence.trees.iter().find_map(|tree| tree.emulation.clone()) {
         store.set_emulation(emulation);
     }
+
     let mut index = store.consistent_index();
     for entry in evidence.log.entries_after(index) {
         if entry.index.0 != index + 1 || copied.lost.are_needed_by(&entry, &store)? {
@@ -157,16 +151,19 @@ pub fn run(evidence: &Evidence, tree: Option<&Tree>, out: &Path) -> Result<Optio
         }
     }
     replica::replay::finish(&mut store)?;
+
     let lost_keys = copied.lost.current(&store)?;
     let keys = count_keys(&store)? - lost_keys.len();
     let auth = store.reader().auth();
     let is_auth_prepared = !auth.enabled && auth.users.contains_key("root");
-    let (revision, version, mut backend) =
-        (store.revision(), store.members().cluster_version, store.into_backend());
+    let revision = store.revision();
+    let version = store.members().cluster_version;
+    let mut backend = store.into_backend();
     finish(&mut backend, version)?;
     copied.lost.remove(&mut backend, revision)?;
-    let (file, is_proven) =
-        (Arc::new(RawFile::new(disk.open(out, Open::read())?)), tree.is_none_or(|tree| tree.is_proven));
+
+    let file = Arc::new(RawFile::new(disk.open(out, Open::read())?));
+    let is_proven = tree.is_none_or(|tree| tree.is_proven);
     let result = Tree::new(&file, file.stored_roots().swap_remove(0), false);
     let other = evidence.trees.first().filter(|newest| is_proven && !newest.is_proven);
     Ok(other.is_none_or(|other| has_same_history(other, &backend)).then_some(Replayed {
@@ -183,6 +180,23 @@ pub fn run(evidence: &Evidence, tree: Option<&Tree>, out: &Path) -> Result<Optio
     }))
 }
 
+/// Copies all buckets of a whole tree to `backend`.
+fn copy(tree: &Tree, repairs: &Repairs, backend: &mut Backend, advance: Box<dyn Fn(u64)>) -> Result<Copied> {
+    let mut copied = Copied::default();
+    let mut written = Ok(());
+    for bucket in Bucket::ALL {
+        let holes = repairs.walk(tree, bucket, &mut |record| {
+            advance(record.value.len() as u64);
+            if written.is_ok() {
+                written = copied.add(backend, bucket, &record);
+            }
+        });
+        if !holes.is_empty() {
+            return Err(UNSTABLE.into());
+        }
+    }
+    written.map(|()| copied)
+}
 /// Returns whether the tree lacks nothing but clients' values.
 fn is_whole(tree: &Tree, repairs: &Repairs, advance: Box<dyn Fn(u64)>) -> bool {
     let mut is_valid = true;
@@ -199,7 +213,7 @@ fn is_whole(tree: &Tree, repairs: &Repairs, advance: Box<dyn Fn(u64)>) -> bool {
     })
 }
 
-/// Returns whether most revisions that both have are equal. Damage changes few of them, and another start all.
+/// Returns whether most revisions that both have are equal. Damage changes few of them, but a replay from the wrong tree changes all.
 fn has_same_history(tree: &Tree, result: &Backend) -> bool {
     let mut balance = 0_i64;
     tree.file.walk(&tree.root, Bucket::Key, &mut |record| {

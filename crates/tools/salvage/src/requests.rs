@@ -1,4 +1,4 @@
-//! What the entries of a log ask for. Whether they have succeeded is another question.
+//! What the entries of a log ask for. The log does not show whether they have succeeded.
 use std::ops::Bound;
 
 use bytes::Bytes;
@@ -23,10 +23,10 @@ pub enum Condition {
 /// Returns the puts and deletions of a request.
 pub fn operations(request: InternalRaftRequest) -> Vec<(Request, Condition)> {
     let own = request.put.map(Request::RequestPut).or(request.delete_range.map(Request::RequestDeleteRange));
-    let (mut rest, mut found) = (
-        Vec::from_iter(own.or(request.txn.map(Request::RequestTxn)).map(|own| (own, Condition::Always))),
-        Vec::new(),
-    );
+    let own = own.or(request.txn.map(Request::RequestTxn));
+    let mut rest = Vec::from_iter(own.map(|own| (own, Condition::Always)));
+    let mut found = Vec::new();
+
     while let Some((operation, outer)) = rest.pop() {
         let Request::RequestTxn(txn) = operation else {
             found.push((operation, outer));
@@ -53,6 +53,7 @@ pub fn leads_to(log: &wal::LogScan, tree: &Tree) -> bool {
         last.extend(decode(&record).filter(|(_, kv)| kv.version > 0).map(|(_, kv)| hash(&kv.key, &kv.value)));
         last.drain(..last.len().saturating_sub(COMPARED_PUTS));
     });
+
     let has_puts = !last.is_empty();
     let entries = log.entries_after(0).take_while(|entry| entry.index.0 <= tree.index);
     for (operation, _) in

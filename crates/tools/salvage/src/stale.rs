@@ -85,7 +85,8 @@ pub fn fill_from_log(
             }
         }
     }
-    if last_puts.is_empty() || log.last().0.0 < evidence.last_index() {
+
+    if last_puts.is_empty() || evidence.last_log_index() < evidence.last_index() {
         return Ok(());
     }
 

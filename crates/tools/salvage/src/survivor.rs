@@ -41,16 +41,17 @@ impl Evidence {
 
     /// Describes the member. Fails if the files do not show it as a part of its cluster.
     pub fn survivor(&self) -> Result<Survivor> {
-        let ((id, cluster_id), members) = (
-            self.log.ids.ok_or(format!("there is no readable log; give --wal-dir, {DAMAGED}"))?,
-            self.members(),
-        );
+        let (id, cluster_id) =
+            self.log.ids.ok_or(format!("there is no readable log; give --wal-dir, {DAMAGED}"))?;
+        let members = self.members();
         let member = members
             .list
             .get(&id.0)
             .cloned()
             .ok_or(format!("this member was removed, or has never joined; {DAMAGED}"))?;
-        let (index, applied) = (self.last_index(), self.trees.first().map_or(0, |tree| tree.index));
+
+        let index = self.last_index();
+        let applied = self.trees.first().map_or(0, |tree| tree.index);
         Ok(Survivor {
             member,
             cluster_id,

@@ -23,7 +23,9 @@ type Table = (Bucket, Vec<(Bytes, Bytes)>);
 fn load(tables: &[Table]) -> Result<Store> {
     let mut backend = replay::open(Arc::new(MemDisk::new(0)), "/db".as_ref())?;
     for (bucket, records) in tables {
-        records.iter().for_each(|(key, value)| backend.put(*bucket, key.clone(), value.clone()));
+        for (key, value) in records {
+            backend.put(*bucket, key.clone(), value.clone());
+        }
     }
     backend.commit()?;
     replay::open_store(backend)
@@ -31,8 +33,8 @@ fn load(tables: &[Table]) -> Result<Store> {
 
 /// Returns whether two trees have the same users, roles and leases. The remaining time of a lease may differ.
 pub fn are_equal(one: &Tree, other: &Tree) -> bool {
-    let leases = |tree: &Tree| Vec::from_iter(tree.table(Bucket::Lease).0.into_iter().map(|(id, _)| id));
-    let auth = |tree: &Tree| [Bucket::AuthUsers, Bucket::AuthRoles].map(|bucket| tree.table(bucket).0);
+    let leases = |tree: &Tree| Vec::from_iter(tree.records(Bucket::Lease).into_iter().map(|(id, _)| id));
+    let auth = |tree: &Tree| [Bucket::AuthUsers, Bucket::AuthRoles].map(|bucket| tree.records(bucket));
     leases(one) == leases(other) && auth(one) == auth(other)
 }
 
@@ -46,9 +48,10 @@ pub struct Gate {
 impl Gate {
     pub fn new(evidence: &Evidence, tables: &Store) -> Result<Gate> {
         // Each member raises and clears its own alarms.
-        let stored = evidence.trees.first().into_iter().flat_map(|tree| tree.table(Bucket::Alarm).0);
+        let stored = evidence.trees.first().into_iter().flat_map(|tree| tree.records(Bucket::Alarm));
         let stored = stored.map(|(key, _)| AlarmMember::decode(key).unwrap_or_default());
         let mut alarms = BTreeSet::from_iter(stored.map(|alarm| (alarm.member_id, alarm.alarm)));
+
         let mut settled_index = 0;
         for (entry, request) in requests::after(&evidence.log, 0) {
             let action =
@@ -60,17 +63,19 @@ impl Gate {
             }
             let grants =
                 request.auth_user_grant_role.is_some() || request.auth_role_grant_permission.is_some();
-            if action.is_some()
+            let changes_admission = action.is_some()
                 || request.auth_disable.is_some()
-                || grants && tables.reader().is_auth_enabled()
-            {
+                || (grants && tables.reader().is_auth_enabled());
+            if changes_admission {
                 settled_index = entry.index.0;
             }
         }
+
         if !tables.reader().auth().users.is_empty() {
             settled_index =
                 evidence.log.gaps_after(settled_index).last().map_or(settled_index, |gap| *gap.end());
         }
+
         let copy = |bucket| (bucket, tables.backend().range(bucket, b"", None).flatten().collect());
         Ok(Gate {
             store: load(&BUCKETS.map(copy))?,
@@ -85,29 +90,36 @@ impl Gate {
     }
 }
 
-/// Returns a store without keys. `current` has all entries.
+/// Returns a store with all tables but the keys. `current` is a replay that has all entries.
 pub fn gather(evidence: &Evidence, current: Option<&Replayed>, report: &mut Report) -> Result<Store> {
-    if let Some(current) = current {
-        let store = load(&BUCKETS.map(|bucket| (bucket, current.tree.table(bucket).0)))?;
-        let state = store.reader().auth();
-        let disables = |entry: raft::Entry| {
-            InternalRaftRequest::decode(entry.data).is_ok_and(|request| request.auth_disable.is_some())
-        };
-        // In the files of Go etcd, the switch is one bit without a checksum.
-        if state.enabled
-            || current.is_auth_verified
-            || !state.users.contains_key("root")
-            || evidence.input.drops_lost_auth
-            || evidence.log.entries_after(0).any(disables)
-        {
-            return Ok(store);
-        }
-        report.doubts.push(
-            "Authentication is turned on, because there is a user root. If it was off, add --without-auth."
-                .into(),
-        );
-        return with_auth(store, true);
+    match current {
+        Some(current) => take_from_replay(evidence, current, report),
+        None => piece_together(evidence, report),
     }
+}
+
+fn take_from_replay(evidence: &Evidence, current: &Replayed, report: &mut Report) -> Result<Store> {
+    let store = load(&BUCKETS.map(|bucket| (bucket, current.tree.records(bucket))))?;
+    let state = store.reader().auth();
+    let disables = |entry: raft::Entry| {
+        InternalRaftRequest::decode(entry.data).is_ok_and(|request| request.auth_disable.is_some())
+    };
+
+    // In the files of Go etcd, the switch is one bit without a checksum.
+    let may_be_flipped = !state.enabled && !current.is_auth_verified && state.users.contains_key("root");
+    if !may_be_flipped || evidence.input.drops_lost_auth || evidence.log.entries_after(0).any(disables) {
+        return Ok(store);
+    }
+
+    report.doubts.push(
+        "Authentication is turned on, because there is a user root. If it was off, add --without-auth."
+            .into(),
+    );
+    with_auth(store, true)
+}
+
+/// Takes the tables from the trees, and applies the entries that change them.
+fn piece_together(evidence: &Evidence, report: &mut Report) -> Result<Store> {
     // Each table comes from the newest tree that has all of it.
     let [leases, cluster, switch, users, roles] = BUCKETS.map(|bucket| {
         let found = evidence.trees.iter().find_map(|tree| {
@@ -119,14 +131,16 @@ pub fn gather(evidence: &Evidence, current: Option<&Replayed>, report: &mut Repo
         });
         // Leases are independent of each other, so a part of them is better than none.
         let part = || {
-            let table = (bucket, evidence.trees.first().filter(|_| bucket == Bucket::Lease)?.table(bucket).0);
+            let table = (bucket, evidence.trees.first().filter(|_| bucket == Bucket::Lease)?.records(bucket));
             load(std::slice::from_ref(&table)).is_ok().then_some((table, None))
         };
         found.or_else(part).unwrap_or(((bucket, Vec::new()), None))
     });
+
     let index = |tree: Option<&Tree>| tree.map_or(0, |tree| tree.index);
     let auth_index = [switch.1, users.1, roles.1].map(index).into_iter().min().unwrap_or(0);
     let mut store = load(&[leases.0, cluster.0, switch.0, users.0, roles.0])?;
+
     // Each request shows how often users or roles had changed before it.
     let mut seen_revision = None;
     for entry in evidence.log.entries_after(0).filter(|entry| !entry.changes_members()) {
@@ -138,12 +152,11 @@ pub fn gather(evidence: &Evidence, current: Option<&Replayed>, report: &mut Repo
         }
         let is_of_lease = request.lease_grant.is_some() || request.lease_revoke.is_some();
         let known_index = if is_of_lease { index(leases.1) } else { auth_index };
-        if request.put.is_some()
+        let is_of_keys = request.put.is_some()
             || request.txn.is_some()
             || request.delete_range.is_some()
-            || request.compaction.is_some()
-            || request.alarm.is_some()
-        {
+            || request.compaction.is_some();
+        if is_of_keys || request.alarm.is_some() {
             seen_revision = seen_revision
                 .max(request.header.map(|header| header.auth_revision & !store::auth::NEVER_OLD));
         } else if entry.index.0 > known_index || request.cluster_version_set.is_some() {
@@ -151,11 +164,12 @@ pub fn gather(evidence: &Evidence, current: Option<&Replayed>, report: &mut Repo
             let _ = replica::replay::apply(&mut store, &entry);
         }
     }
+
     let state = store.reader().auth();
     let has_all_changes = match evidence.input.wal_dir {
         Some(_) => {
             !evidence.log.has_damaged_end
-                && evidence.log.last().0.0 >= evidence.last_index()
+                && evidence.last_log_index() >= evidence.last_index()
                 && evidence.log.gaps_after(auth_index).is_empty()
                 && (auth_index > 0 || !evidence.log.is_restored)
         }
@@ -168,6 +182,7 @@ pub fn gather(evidence: &Evidence, current: Option<&Replayed>, report: &mut Repo
     if !state.enabled && (has_all_changes || was_never_used) {
         return Ok(store);
     }
+
     let has_root = state.users.get("root").is_some_and(|user| user.is_root());
     if !has_root && !evidence.input.drops_lost_auth {
         return Err("authentication may have been enabled, but the user root is lost; add an older --snapshot, or accept a \

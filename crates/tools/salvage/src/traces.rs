@@ -12,6 +12,8 @@ use proto::etcdserverpb::request_op::Request;
 use crate::evidence::Tree;
 use crate::{keys, requests};
 
+/// A tree counts as whole if it has more than this many keys for each one that has vanished.
+const KEPT_PER_LEFTOVER: usize = 16;
 #[derive(Default)]
 pub struct Traces(BTreeMap<Bytes, Trace>);
 
@@ -46,13 +48,15 @@ impl Traces {
             revoked.extend(request.lease_revoke.map(|revoke| revoke.id).filter(|id| *id != 0));
             for (operation, _) in requests::operations(request) {
                 if let Request::RequestDeleteRange(delete) = operation {
-                    self.0
-                        .range_mut(requests::bounds(&delete))
-                        .for_each(|(_, trace)| trace.may_be_deleted = true);
+                    for (_, trace) in self.0.range_mut(requests::bounds(&delete)) {
+                        trace.may_be_deleted = true;
+                    }
                 }
             }
         }
-        self.0.values_mut().for_each(|trace| trace.may_be_deleted |= revoked.contains(&trace.lease));
+        for trace in self.0.values_mut() {
+            trace.may_be_deleted |= revoked.contains(&trace.lease);
+        }
     }
 
     /// Returns whether a later record of the key than `revision` exists.
@@ -65,15 +69,19 @@ impl Traces {
         let tops = Vec::from_iter(
             trees.iter().map(|tree| (tree.file.top(&tree.root, Bucket::Key), tree.root.is_stored)),
         );
+
         for (tree, (top, _)) in trees.iter_mut().zip(&tops) {
             let Some(top) = top else { continue };
             let is_confirmed = tops.iter().any(|(other, is_stored)| {
                 other.as_ref().is_some_and(|other| {
+                    let are_both_stored = *is_stored && tree.root.is_stored;
+                    let are_both_branches = other.is_branch && top.is_branch;
                     other.page != top.page
                         && other.first == top.first
-                        && (*is_stored && tree.root.is_stored || other.is_branch && top.is_branch)
+                        && (are_both_stored || are_both_branches)
                 })
             });
+
             let first = RecordKey::from_bytes(&top.first).map(|first| first.revision);
             let living = self.0.values().filter(|trace| !trace.record.tombstone);
             let (vanished, kept): (Vec<_>, Vec<_>) =
@@ -82,7 +90,7 @@ impl Traces {
             let is_explained =
                 vanished.iter().all(|trace| trace.may_be_deleted) && vanished.len() <= kept.len();
             // Free pages keep a few keys whose deletion has left no trace. A former subtree lacks far more.
-            let are_leftovers = top.is_branch && vanished.len() * 16 < kept.len();
+            let are_leftovers = top.is_branch && vanished.len() * KEPT_PER_LEFTOVER < kept.len();
             tree.is_cut = !is_confirmed && !is_explained && !are_leftovers;
         }
     }
