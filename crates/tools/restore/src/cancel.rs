@@ -55,6 +55,7 @@ impl Cancel {
         state.check()?;
         state.dirs = Some(TemporaryDirs::create(target)?);
         drop(state);
+
         work().map_err(|error| {
             let mut state = self.0.lock();
             if let Some(dirs) = state.dirs.take() {

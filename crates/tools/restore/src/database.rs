@@ -25,7 +25,7 @@ const CORRUPT_SUFFIX: [u8; 2] = [0x10, 0x02];
 /// Where the database of a restore has come from.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// A file, whose directory is judged too.
+    /// A file, whose data directory is checked too.
     File,
     Stream,
     /// A backup, a recovery or a salvage, which only Balsa's tools do.
@@ -54,6 +54,7 @@ pub fn copy(
         // Opening an empty file for writing would create a new database in it.
         return Err(Error::database(&options.snapshot, backend::Error::NotBolt(options.snapshot.clone())));
     }
+
     let failed = |error| Error::file("write", db, error);
     let file = cancel.defer(|| OsDisk.open(db, Open::truncate(0o600)).map_err(failed))?;
     let mut copy = HashedCopy::start(&options.snapshot, db, file)?;
@@ -122,8 +123,8 @@ pub fn receive(
     let syncer = writer.finish_writes().map_err(failed)?;
 
     let source = Source::open(&OsDisk, db)?;
-    let is_accepted =
-        options.skip_hash_check || source.has_hash && source.check(source.read(|_| cancel.check())?).is_ok();
+    let is_accepted = options.skip_hash_check
+        || (source.has_hash && source.check(source.read(|_| cancel.check())?).is_ok());
     if source.is_empty() || !is_accepted {
         return Err(Error::BrokenStream { bytes: file.len().map_err(failed)? });
     }
@@ -179,38 +180,31 @@ pub fn edit(
     if kind == Kind::File {
         backend = crate::replay::apply(backend, &options.snapshot, log, observer, cancel)?;
     }
+
     if options.has_stored_members {
         let records =
             backend.range(Bucket::Members, &[], None).collect::<Result<Vec<_>, _>>().map_err(failed)?;
         let old = Vec::from_iter(records.iter().filter_map(|(_, value)| serde_json::from_slice(value).ok()));
         refuse_outdated_members(members, &old)?;
     }
+
     observer(Event::RemovingMembers);
     for bucket in [Bucket::Members, Bucket::MembersRemoved] {
         for record in backend.range(bucket, &[], None) {
             backend.delete(bucket, &record.map_err(failed)?.0);
         }
     }
-    let alarms = alarms_of(&backend, NOSPACE_SUFFIX).map_err(failed)?;
-    if kind == Kind::Built {
-        // No new member would clear the alarms of the old ones.
-        alarms.iter().for_each(|key| backend.delete(Bucket::Alarm, key));
-    } else if !alarms.is_empty() {
-        // Other members may be restored with Go's tool, which keeps them. A member without them would apply puts that
-        // the others skip.
-        observer(Event::KeptNospace);
-    }
-    // This alarm always stays, because it may concern the restored data.
-    if !alarms_of(&backend, CORRUPT_SUFFIX).map_err(failed)?.is_empty() {
-        observer(Event::KeptCorrupt);
-    }
+
+    let has_alarm = handle_alarms(&mut backend, kind, observer).map_err(failed)?;
+
     let (revision, hash) = identify(&backend, options).map_err(failed)?;
     if options.revision_bump > 0 {
         bump_revision(options, revision, &mut backend, observer)?;
     }
-    options
-        .removed()
-        .for_each(|id| backend.put(Bucket::MembersRemoved, format!("{id:x}").into(), "removed".into()));
+
+    for id in options.removed() {
+        backend.put(Bucket::MembersRemoved, format!("{id:x}").into(), "removed".into());
+    }
     for member in members {
         backend.put(Bucket::Members, format!("{:x}", member.id).into(), member.to_json().into());
     }
@@ -230,8 +224,31 @@ pub fn edit(
         }),
     };
     let cluster_id = checked_id.map_err(|error| Error::content(&options.snapshot, error))?;
-    members.iter().for_each(|member| observer(Event::MemberAdded { cluster_id, member }));
-    Ok(Edited { revision, hash, has_alarm: kind != Kind::Built && !alarms.is_empty(), cluster_id })
+    for member in members {
+        observer(Event::MemberAdded { cluster_id, member });
+    }
+    Ok(Edited { revision, hash, has_alarm, cluster_id })
+}
+
+/// Removes the NOSPACE alarms of a built database, and reports the alarms that stay. Returns whether NOSPACE stays.
+fn handle_alarms(backend: &mut Backend, kind: Kind, observer: Observer<'_>) -> Result<bool, backend::Error> {
+    let alarms = alarms_of(backend, NOSPACE_SUFFIX)?;
+    if kind == Kind::Built {
+        // No new member would clear the alarms of the old ones.
+        for key in &alarms {
+            backend.delete(Bucket::Alarm, key);
+        }
+    } else if !alarms.is_empty() {
+        // Other members may be restored with Go's tool, which keeps them. A member without them would apply puts that
+        // the others skip.
+        observer(Event::KeptNospace);
+    }
+
+    // This alarm always stays, because it may concern the restored data.
+    if !alarms_of(backend, CORRUPT_SUFFIX)?.is_empty() {
+        observer(Event::KeptCorrupt);
+    }
+    Ok(kind != Kind::Built && !alarms.is_empty())
 }
 
 /// Returns the keys of the alarms of one type.
@@ -248,6 +265,7 @@ fn identify(backend: &Backend, options: &Options) -> Result<(i64, u64), backend:
     let (key, value) =
         backend.read().range_rev(Bucket::Key, &[], None).next().transpose()?.unwrap_or_default();
     let revision = RecordKey::from_bytes(&key).map_or(0, |key| key.revision.main);
+
     let mut hash = Sha256::new().chain_update(bump.to_be_bytes()).chain_update(key).chain_update(value);
     for bucket in [Bucket::Lease, Bucket::AuthUsers, Bucket::AuthRoles, Bucket::Auth, Bucket::Meta] {
         for record in backend.range(bucket, &[], None) {
@@ -259,8 +277,11 @@ fn identify(backend: &Backend, options: &Options) -> Result<(i64, u64), backend:
             }
         }
     }
+
     // A member with the alarm skips puts that one without it applies, so the two must refuse each other.
-    alarms_of(backend, NOSPACE_SUFFIX)?.iter().for_each(|key| hash.update(key));
+    for key in alarms_of(backend, NOSPACE_SUFFIX)? {
+        hash.update(key);
+    }
     // Members with one revision and different compactions would answer the next compaction differently.
     if bump > 0 && !options.compacts_new_revision {
         hash.update(b"uncompacted");

@@ -84,6 +84,7 @@ impl Error {
     pub(crate) fn content(path: &Path, what: impl std::fmt::Display) -> Error {
         Error::Content { path: path.to_owned(), what: what.to_string() }
     }
+
     /// Creates an [`Error::File`].
     pub fn file(operation: &'static str, path: &Path, source: io::Error) -> Error {
         Error::File { operation, path: path.to_owned(), source }

@@ -12,7 +12,7 @@ pub type Observer<'a> = &'a mut dyn FnMut(Event<'_>);
 pub enum Event<'a> {
     /// See [`crate::better_source`].
     BetterSource {
-        /// The sentence.
+        /// A sentence that names the source.
         text: &'a str,
     },
     /// The target is checked and locked.

@@ -16,7 +16,7 @@ use crate::Error;
 use crate::source::{Hash, PART_BYTES};
 use crate::syncer::Syncer;
 
-/// A good length for a step.
+/// The number of bytes that one step copies.
 pub const STEP_BYTES: u64 = 4 << 20;
 /// The copy stays at most this many steps ahead, so that the hash finds its bytes in the page cache. The pages are checked
 /// while the hash catches up.

@@ -73,11 +73,13 @@ pub fn restore_with(
     observer: Observer<'_>,
     cancel: &Cancel,
 ) -> Result<(), Error> {
-    let (members, local) = (options.initial_members()?, MemberId(options.local_member()?.id));
+    let members = options.initial_members()?;
+    let local = MemberId(options.local_member()?.id);
     if let Some(wal_dir) = &options.wal_dir {
         // The next step reports a log that is still in the way.
         let _ = target::withdraw_log(&options.data_dir, wal_dir);
     }
+
     let target = Target::new(&options.data_dir, options.wal_dir.as_deref())?;
     cancel.with_temporary_dirs(&target, || {
         observer(Event::Started { wal_dir: &target.wal_dir });
@@ -101,12 +103,15 @@ fn create_files(
     let snap = target.temporary_member().join("snap");
     let db = snap.join("db");
     cancel.defer(|| temporary::create_dir(&snap))?;
-    let (mut log, mut options) = (None, options.clone());
+
+    let mut log = None;
+    let mut options = options.clone();
     let kind = match input {
         Input::File => database::Kind::File,
         Input::Stream(_) => database::Kind::Stream,
         Input::Built(_) => database::Kind::Built,
     };
+
     // The disk writes the database while it is checked.
     let open = |syncer: Syncer, options: &Options, observer: Observer<'_>| {
         syncer.request();
@@ -141,7 +146,7 @@ fn create_files(
     let alarm = if has_alarm { " with the alarm NOSPACE" } else { "" };
     let description =
         format!("revision {revision} from {source}{alarm} --bump-revision={}", options.revision_bump);
-    // Former members must get through to hear of their removal.
+    // A kept identity gets no origin, because former members must be able to connect and learn of their removal.
     let origin =
         if options.identity.is_some() { Vec::new() } else { wal::origin::encode(hash, &description) };
     let metadata = [wal::codec::encode_metadata(local, cluster_id), origin].concat();

@@ -33,6 +33,7 @@ pub fn better_source(disk: &dyn Disk, file: &Path, uses_log: bool, index: u64) -
             replica::shell_word(&dir.parent()?.parent()?.to_string_lossy())
         ));
     }
+
     let names = disk.list(dir).ok()?;
     let others = names
         .iter()
@@ -59,7 +60,7 @@ fn stored_index(disk: &dyn Disk, path: &Path) -> u64 {
     index
 }
 
-/// Judges the directory of the original database `source`, and applies the entries in `dir` that its member would apply at
+/// Checks the directory of the original database `source`, and applies the entries in `dir` that its member would apply at
 /// the next start.
 pub fn apply(
     backend: Backend,
@@ -74,22 +75,25 @@ pub fn apply(
         reading.findings.add(Finding::DamagedLog, error.to_string());
         reading
     });
+
     let log = &reading.log;
-    let (mut applied, mut last) = (0, 0);
+    let mut applied = 0;
+    let mut last = 0;
     if log.ids.is_some() || log.last().0.0 > 0 {
         let database = Inspection::of(&backend).map_err(failed)?;
         let (end, problem) = reading.last_to_apply(&database);
-        if database.index == 0
-            && log.commit > 0
-            && (problem.is_some() || log.has_damaged_end || log.is_restored)
-        {
+        let is_log_partial = problem.is_some() || log.has_damaged_end || log.is_restored;
+        if database.index == 0 && log.commit > 0 && is_log_partial {
             return Err(Error::content(
                 source,
                 "the database is empty, and the log beside it cannot rebuild it; use a backup",
             ));
         }
-        problem.into_iter().for_each(|text| reading.findings.add(Finding::DamagedLog, text));
-        (applied, last) = (database.index, end);
+        if let Some(text) = problem {
+            reading.findings.add(Finding::DamagedLog, text);
+        }
+        applied = database.index;
+        last = end;
     }
 
     let warnings =

@@ -50,7 +50,8 @@ impl Source {
 
     /// Reads the bolt file in parts, passes them to `each`, and returns its hash.
     pub fn read(&self, mut each: impl FnMut(Bytes) -> Result<(), Error>) -> Result<Hash, Error> {
-        let (mut hash, mut offset) = (Sha256::new(), 0);
+        let mut hash = Sha256::new();
+        let mut offset = 0;
         while offset < self.len {
             let part_len = PART_BYTES.min(usize::try_from(self.len - offset).unwrap_or(usize::MAX));
             let mut part = BytesMut::zeroed(part_len);

@@ -36,12 +36,14 @@ impl Target {
             // Without a slash at the end, so that suffixes can be added.
             Some(dir) => dir.components().collect(),
         };
-        let (real_member, real_wal) = (resolve(&member_dir(data_dir))?, resolve(&wal_dir)?);
+        let real_member = resolve(&member_dir(data_dir))?;
+        let real_wal = resolve(&wal_dir)?;
         let missing = [disk::parent(&real_member), disk::parent(&real_wal)].into_iter();
         let missing = missing.flat_map(|dir| dir.ancestors().take_while(|dir| !OsDisk.exists(dir)));
         let mut missing_parents: Vec<PathBuf> =
             missing.filter(|dir| !dir.starts_with(&real_member)).map(Path::to_owned).collect();
         missing_parents.sort_by(|left, right| right.cmp(left));
+
         let target = Target {
             data_dir: data_dir.to_owned(),
             has_wal_dir: OsDisk.exists(&wal_dir),
@@ -56,7 +58,8 @@ impl Target {
     /// The data directory must be unused or missing. The WAL directory must be missing, or the root of an unused file
     /// system.
     fn check(&self) -> Result<(), Error> {
-        let (data_dir, wal_dir) = (self.data_dir.display().to_string(), self.wal_dir.display().to_string());
+        let data_dir = self.data_dir.display().to_string();
+        let wal_dir = self.wal_dir.display().to_string();
         // Leftovers of a killed restore are replaced, and the WAL directory may be mounted in the data directory.
         let own = self
             .temporary_dirs()
@@ -66,11 +69,12 @@ impl Target {
         let is_unused = |dir: &Path| {
             let is_ignored = |name: &String| {
                 let path = dir.join(name);
-                name == LOST_AND_FOUND && path.is_dir()
+                (name == LOST_AND_FOUND && path.is_dir())
                     || resolve(&path).is_ok_and(|path| own.contains(&path))
             };
             OsDisk.list(dir).is_ok_and(|names| names.iter().all(is_ignored))
         };
+
         if OsDisk.exists(&self.data_dir) && !is_unused(&self.data_dir) {
             return Err(Error::NotEmpty(data_dir.to_string()));
         }
@@ -115,6 +119,7 @@ impl Target {
         if self.wal_in_member.is_some() {
             return rename(&self.temporary_member(), &member);
         }
+
         let wal = self.temporary_wal();
         let moves = if self.has_wal_dir {
             let names = OsDisk.list(&wal).map_err(|error| Error::file("open", &wal, error))?;
@@ -122,10 +127,12 @@ impl Target {
         } else {
             vec![(wal, self.wal_dir.clone())]
         };
+
         let list = self.temporary_member().join(LOG_FILES);
         let listed = identify_files(&self.temporary_wal())
             .and_then(|files| fs::write(&list, String::from_iter(files.into_iter().map(|(_, line)| line))));
         listed.map_err(|error| Error::file("write", &list, error))?;
+
         let moved = moves.iter().try_for_each(|(from, to)| rename(from, to));
         let renamed = moved.and_then(|()| rename(&self.temporary_member(), &member));
         if renamed.is_err() && OsDisk.exists(&self.temporary_member()) {

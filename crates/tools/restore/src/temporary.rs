@@ -75,6 +75,7 @@ pub fn try_lock(file: &File, path: &Path) -> bool {
         return false;
     }
     let id = |metadata: fs::Metadata| (metadata.dev(), metadata.ino());
-    let (locked, current) = (file.metadata().map(id), fs::metadata(path).map(id));
+    let locked = file.metadata().map(id);
+    let current = fs::metadata(path).map(id);
     matches!((locked, current), (Ok(locked), Ok(current)) if locked == current)
 }
