@@ -104,6 +104,7 @@ fn rebuild<'a>(
             observer(event);
         }
     };
+
     // A replay that begins before this index would fail like the previous one.
     let mut index_min = 0;
     for older in older_bases(span, base) {

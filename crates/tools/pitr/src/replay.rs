@@ -47,7 +47,7 @@ pub enum Event<'a> {
     SkippedBase(&'a Error),
     /// The base with this number is about to be compared with the replay of an older one.
     Comparing(u64),
-    /// The local disk has this problem, usually no room, so the base with this number is not compared.
+    /// The local disk has this problem, usually no free space, so the base with this number is not compared.
     SkippedComparison(&'a Error, u64),
     /// A base has this problem, so the older base with this number and its log take its place.
     ReplacedBase(&'a Error, u64),
@@ -121,6 +121,7 @@ impl<'a> Replay<'a> {
             }
             _ => target,
         };
+
         let precedes = |base: &Base| match target {
             Target::Latest => true,
             // A base with the same revision may contain later changes of leases and users.
@@ -128,10 +129,12 @@ impl<'a> Replay<'a> {
             Target::Index(index) => base.mark.index <= index,
             Target::TimeMs(time_ms) => base.mark.time_ms <= time_ms,
         };
+
         let (before, after) = span.bases.split_at(span.bases.iter().rposition(precedes).unwrap_or(0) + 1);
         let mut before = before.iter().rev().filter(|base| precedes(base) || base.mark == span.first);
         let mut equal = after.iter().rev().filter(|base| target == Target::Revision(base.mark.revision));
         let mut base = before.next().unwrap_or(&span.bases[0]);
+
         loop {
             let (error, is_of_base) = match open(archive, span, base, scratch, observer) {
                 Err(error) => (error, true),
@@ -141,7 +144,8 @@ impl<'a> Replay<'a> {
                     Err(error) => (error, replay.link == base.after),
                 },
             };
-            let next = is_of_base.then(|| before.next()).flatten().or_else(|| equal.next());
+            let older = if is_of_base { before.next() } else { None };
+            let next = older.or_else(|| equal.next());
             let Some(next) = next.filter(|_| error.is_of_one_object()) else { return Err(error) };
             observer(Event::SkippedBase(&error));
             base = next;
@@ -175,7 +179,10 @@ impl<'a> Replay<'a> {
         if !(base.after.index..=base.mark.index).contains(&store.consistent_index()) {
             return Err(Error::damaged(base.name(), "has a database of another index"));
         }
-        let (scratch, link, time_ms) = (scratch.clone(), base.after.clone(), base.mark.time_ms);
+
+        let scratch = scratch.clone();
+        let link = base.after.clone();
+        let time_ms = base.mark.time_ms;
         let logs = Logs::new(archive, span.timeline, link.number + 1..=span.last_log);
         let mut replay =
             Replay { logs, span, scratch, store, log: Log::default(), link, time_ms, missed_mark: None };
@@ -191,7 +198,8 @@ impl<'a> Replay<'a> {
 
     /// Returns the state that is reached.
     pub fn mark(&self) -> Mark {
-        let (index, term) = (self.store.consistent_index(), self.store.consistent_term());
+        let index = self.store.consistent_index();
+        let term = self.store.consistent_term();
         Mark { index, term, revision: self.store.revision(), time_ms: self.time_ms }
     }
 
@@ -202,11 +210,11 @@ impl<'a> Replay<'a> {
 
     /// Applies entries up to `target`, or to the end of the span.
     pub fn advance(&mut self, target: Target, observer: &mut dyn FnMut(Event<'_>)) -> Result<(), Error> {
-        let last = if let Target::Index(index) = target {
-            index.min(self.span.last.index)
-        } else {
-            self.span.last.index
+        let last = match target {
+            Target::Index(index) => index.min(self.span.last.index),
+            _ => self.span.last.index,
         };
+
         observer(Event::Replaying(last.saturating_sub(self.mark().index)));
         for index in self.mark().index + 1..=last {
             if matches!(target, Target::Revision(revision) if self.store.revision() >= revision) {
@@ -216,6 +224,7 @@ impl<'a> Replay<'a> {
                 observer(Event::Advanced(self.log.entries.len() as u64));
                 self.read_next_log().map_err(|error| self.with_alternative(error))?;
             }
+
             let time_ms = self.log.time_ms(index);
             if matches!(target, Target::TimeMs(limit_ms) if time_ms > limit_ms) {
                 break;
@@ -225,6 +234,7 @@ impl<'a> Replay<'a> {
             if let Some(events) = self.apply(&wal::codec::entry_from_proto(entry))? {
                 observer(Event::Changed(self.mark(), &events, &self.store));
             }
+
             if let Ok(at) = self.log.marks.binary_search_by_key(&index, |mark| mark.index) {
                 self.compare_with_mark(self.log.marks[at], observer);
             }
@@ -246,10 +256,12 @@ impl<'a> Replay<'a> {
         if log.previous != self.link {
             return Err(Error::damaged(name, "is foreign: it does not continue the object before it"));
         }
+
         let emulation = store::Emulation::parse(log.emulation.as_bytes());
         self.store.set_emulation(emulation.ok_or_else(|| Error::damaged(name, "names an invalid release"))?);
         log.options.assign_to(self.store.options_mut());
-        (self.log, self.link) = (log, link);
+        self.log = log;
+        self.link = link;
         Ok(())
     }
 
@@ -286,7 +298,8 @@ impl<'a> Replay<'a> {
     /// Removes the alarms, which concern the old members, and closes the file. Returns the length of its used part.
     pub fn finish(mut self) -> Result<u64, Error> {
         self.commit()?;
-        let (mut backend, failed) = (self.store.into_backend(), |error| self.scratch.error(error));
+        let mut backend = self.store.into_backend();
+        let failed = |error| self.scratch.error(error);
         for record in backend.range(Bucket::Alarm, &[], None) {
             backend.delete(Bucket::Alarm, &record.map_err(failed)?.0);
         }
@@ -304,6 +317,7 @@ fn download(
     let file =
         scratch.disk.open(&scratch.path, Open::truncate(0o600)).map_err(|error| scratch.error(error))?;
     observer(Event::Downloading(base.size_bytes));
+
     let mut offset = 0;
     let names = Vec::from_iter((0..base.parts.len()).map(|number| base.part_name(number)));
     let objects = names.chunks(PARTS_MAX).flat_map(|names| archive.fetch(names.iter().copied()));

@@ -5,7 +5,7 @@ use backup::{Archive, Error, Mark, Span};
 
 use crate::Event;
 
-/// If the recorded times pass a moment in several steps, one is chosen only if the others are this much longer.
+/// If the recorded times pass a point in time in several steps, one is chosen only if the others are this much longer.
 const JUMP_FACTOR: u64 = 10;
 
 /// Returns the index of the last state up to a time, or `None` if the marks are in order, so that a replay finds it.
@@ -19,18 +19,22 @@ pub fn locate(
     if !span.may_have_jump_near(time_ms) {
         return Ok(None);
     }
+
     observer(Event::Scanning(span.last_log - after));
     let mut search = Search::new(time_ms, span.first);
     for log in Logs::new(archive, span.timeline, after + 1..=span.last_log) {
-        // If the replay needs an unusable object, it says so.
+        // An unusable object is skipped here. The replay reports it if it needs that object.
         if let Some((log, link)) = Error::collect(log, &mut Vec::new())? {
             let indexes = span.first.index + 1..=link.index;
-            log.marks.iter().filter(|mark| indexes.contains(&mark.index)).for_each(|mark| search.add(*mark));
+            for mark in log.marks.iter().filter(|mark| indexes.contains(&mark.index)) {
+                search.add(*mark);
+            }
         } else {
             search.skip();
         }
         observer(Event::Advanced(1));
     }
+
     if !search.is_set_back && !span.has_jump_near(time_ms) {
         return Ok(None);
     }
@@ -54,8 +58,15 @@ struct Search {
 
 impl Search {
     fn new(time_ms: u64, last: Mark) -> Search {
-        let (candidates, has_passed, has_skipped, is_uncertain, is_set_back) = Default::default();
-        Search { time_ms, last, candidates, has_passed, has_skipped, is_uncertain, is_set_back }
+        Search {
+            time_ms,
+            last,
+            candidates: Vec::new(),
+            has_passed: false,
+            has_skipped: false,
+            is_uncertain: false,
+            is_set_back: false,
+        }
     }
 
     fn skip(&mut self) {
@@ -64,13 +75,15 @@ impl Search {
 
     fn add(&mut self, mark: Mark) {
         if step_back(self.last, mark).is_some() {
-            (self.is_set_back, self.has_passed) = (true, false);
+            self.is_set_back = true;
+            self.has_passed = false;
         } else if (self.last.time_ms..mark.time_ms).contains(&self.time_ms) && !self.has_passed {
             self.candidates.push((self.last, mark.time_ms - self.last.time_ms));
             self.has_passed = true;
             self.is_uncertain |= self.has_skipped;
         }
-        (self.last, self.has_skipped) = (mark, false);
+        self.last = mark;
+        self.has_skipped = false;
     }
 
     fn finish(mut self) -> Result<u64, Error> {

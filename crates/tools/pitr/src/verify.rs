@@ -33,6 +33,7 @@ pub fn verify(
         if !catalog.names.contains(&start) {
             report.problems.push(Error::damaged(start, "is missing"));
         }
+
         let mut replayed = None;
         for (at, base) in span.bases.iter().enumerate() {
             let end = span.bases.get(at + 1).map_or(span.last.index, |next| next.mark.index);
