@@ -50,7 +50,7 @@ pub fn backend_failure(path: &Path, error: Error) -> Failure {
     restore::Error::database(path, error).into()
 }
 
-/// Says on stderr if a better source lies beside a bolt file.
+/// Prints a note on stderr if a better source lies beside a bolt file.
 pub fn mention_better_source(path: &Path) {
     if let Some(text) = restore::better_source(&OsDisk, path, false, 0) {
         eprintln!("{text}");
@@ -95,7 +95,8 @@ pub fn scan(what: &'static str, bytes: u64) -> Progress {
 /// Calls `open` until the file is not locked or `--timeout` has passed. Shows the progress of the page scan.
 fn open_with_retries<T>(path: &Path, flags: &Flags, open: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
     let _progress = scan("checking pages", std::fs::metadata(path).map_or(0, |file| file.len()));
-    let (start, timeout) = (Instant::now(), flags.duration("timeout"));
+    let start = Instant::now();
+    let timeout = flags.duration("timeout");
     loop {
         match open() {
             Err(Error::Locked(_)) if timeout.is_zero() || start.elapsed() < timeout => {

@@ -53,7 +53,7 @@ pub fn add(mut failure: Failure, lines: &[String]) -> Failure {
     failure
 }
 
-/// Names Balsa to a person. Scripts get only the version of etcd, on stdout.
+/// Prints Balsa's version on a terminal. Scripts get only the version of etcd, on stdout.
 pub fn name_product() {
     if std::io::stderr().is_terminal() {
         eprintln!("Balsa version: {}", env!("CARGO_PKG_VERSION"));

@@ -32,6 +32,7 @@ impl MemberSettings {
         if path.is_empty() {
             return Ok(MemberSettings::default());
         }
+
         let invalid = |what: String| {
             Failure::args(format!(
                 "{path}: {what}; name the --config-file of the member, as a user who may read it"
@@ -46,13 +47,13 @@ impl MemberSettings {
                 "it has no settings; each needs a plain space after its colon, not a no-break space".into(),
             ));
         };
+
         let pairs =
             entries.into_iter().filter_map(|entry| Some((entry.key.to_lowercase(), text_of(entry.value)?)));
         let settings = MemberSettings { pairs: pairs.collect(), has_initial_members: false };
-        settings
-            .get("data-dir")
-            .or(settings.get("name"))
-            .ok_or_else(|| invalid("it has neither data-dir nor name".into()))?;
+        if settings.get("data-dir").is_none() && settings.get("name").is_none() {
+            return Err(invalid("it has neither data-dir nor name".into()));
+        }
         Ok(settings)
     }
 
@@ -114,7 +115,8 @@ fn read_members_file(path: &str) -> Result<String, Failure> {
 
 /// Returns the flags with all values that `--config-file` has for them.
 pub fn complete(flags: &Flags) -> Result<(Flags, MemberSettings), Failure> {
-    let (mut settings, mut flags) = (MemberSettings::read(flags)?, flags.clone());
+    let mut settings = MemberSettings::read(flags)?;
+    let mut flags = flags.clone();
     let needs_members = flags.by_name("initial-cluster").is_some() && !flags.changed("initial-cluster");
     if needs_members && flags.changed("config-file") {
         // As in the server, a members file replaces `initial-cluster`.
@@ -123,14 +125,16 @@ pub fn complete(flags: &Flags) -> Result<(Flags, MemberSettings), Failure> {
             None => settings.has_initial_members = true,
         }
     }
+
     for key in IDENTITY.into_iter().chain(["data-dir", "wal-dir"]) {
         settings.fill(&mut flags, key, key)?;
     }
     settings.fill_backup(&mut flags)?;
+
     // A file without a list describes a cluster of one.
-    if let Some(list) = flags
-        .by_name("initial-cluster")
-        .filter(|list| flags.changed("config-file") && !flags.changed(list.name))
+    if let Some(list) = flags.by_name("initial-cluster")
+        && flags.changed("config-file")
+        && !flags.changed(list.name)
     {
         let urls = flags.text("initial-advertise-peer-urls").split(',');
         let alone = Vec::from_iter(urls.map(|url| format!("{}={url}", flags.text("name")))).join(",");
@@ -144,7 +148,8 @@ pub fn inherit_owner(path: &Path, old: &fs::Metadata) -> io::Result<()> {
     match change_owner(path, old) {
         // Root in a container may lack the capability.
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-            let (user, group) = (old.uid(), old.gid());
+            let user = old.uid();
+            let group = old.gid();
             eprintln!(
                 "Warning: root owns the new files. Unless the member runs as root, run: chown -R {user}:{group} {path:?}"
             );

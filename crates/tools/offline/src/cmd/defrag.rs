@@ -29,8 +29,10 @@ pub static COMMAND: Command = Command {
 fn defragment(data_dir: &Path, flags: &Flags) -> Result<(), Failure> {
     let path = file::db(data_dir)?;
     let mut backend = file::open(&path, flags)?;
+
     let start = Instant::now();
-    let (size, in_use) = (backend.size(), backend.size_in_use());
+    let size = backend.size();
+    let in_use = backend.size_in_use();
     log::info(
         CALLER,
         "defragmenting",
@@ -42,13 +44,16 @@ fn defragment(data_dir: &Path, flags: &Flags) -> Result<(), Failure> {
             ("current-db-size-in-use", golang::size(in_use).into()),
         ],
     );
+
     let progress = file::scan("defragmenting", in_use);
     backend.defragment().map_err(|error| file::backend_failure(&path, error))?;
     drop(progress);
     if let Some(error) = backend.defragment_error() {
         return Err(Failure::new(code::GENERAL, error.to_string()));
     }
-    let (new_size, new_in_use) = (backend.size(), backend.size_in_use());
+
+    let new_size = backend.size();
+    let new_in_use = backend.size_in_use();
     log::info(
         CALLER,
         "finished defragmenting directory",

@@ -76,6 +76,7 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     if flags.changed("bump-revision") && (flags.uint("bump-revision") > 0) != flags.is_on("mark-compacted") {
         return Err(Failure::args("--mark-compacted required if --revision-bump > 0"));
     }
+
     let (flags, settings) = settings::complete(flags)?;
     let (path, input) = match &arg[..] {
         b"-" if io::stdin().is_terminal() => {
@@ -107,16 +108,18 @@ fn run(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
 
 /// Runs a restore that a signal cancels, and reports its progress.
 pub fn execute(options: &Options, flags: &Flags, input: Input<'_>) -> Result<(), Failure> {
-    // A directory that was prepared for the member shows its user. So does the parent of the one that it is set up with.
+    // The member's user owns a data directory that was prepared for it, or the parent of the one in its configuration.
     let places = options.data_dir.ancestors().take(if flags.changed("config-file") { 2 } else { 1 });
     let owner = places.flat_map(Path::metadata).next();
     execute_with(options, input, |_| true)?;
+
     if flags.changed("config-file") {
         eprintln!(
             "The new cluster is {}. Each member must be restored with this same list.",
             flags.text("initial-cluster")
         );
     }
+
     let is_root = rustix::process::geteuid().is_root();
     if flags.changed("config-file") && is_root && owner.as_ref().is_none_or(|owner| owner.uid() == 0) {
         eprintln!(
@@ -125,11 +128,9 @@ pub fn execute(options: &Options, flags: &Flags, input: Input<'_>) -> Result<(),
         );
     }
     if let Some(owner) = owner {
-        options
-            .wal_dir
-            .iter()
-            .chain([&options.data_dir])
-            .try_for_each(|dir| settings::inherit_owner(dir, &owner))?;
+        for dir in options.wal_dir.iter().chain([&options.data_dir]) {
+            settings::inherit_owner(dir, &owner)?;
+        }
     }
     Ok(())
 }
@@ -149,6 +150,7 @@ fn execute_with(
     let cancel = Cancel::default();
     let on_signal = cancel.clone();
     let signal_thread = cancel_on_signal(move || on_signal.cancel())?;
+
     let mut bar = None;
     let restored = restore::restore_with(
         options,
@@ -160,6 +162,7 @@ fn execute_with(
         },
         &cancel,
     );
+
     restored.map_err(|error| match error {
         Error::Canceled => {
             // The signal thread ends the process, so that the exit status shows the signal.

@@ -49,12 +49,14 @@ fn status(flags: &Flags, args: &[Bytes]) -> Result<(), Failure> {
     let path = file::path(arg);
     file::exists(&path)?;
     let format = Format::from_flags(flags)?;
+
     let file = path.clone();
     let hashing = std::thread::spawn(move || check_hash(&file));
     let status = Status::of(&path, flags)?;
     let progress = progress::spinner("checking the hash");
     hashing.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
     drop(progress);
+
     print(
         format,
         &status,
@@ -103,9 +105,11 @@ impl Status {
     fn read(&mut self, tx: &ReadTx) -> Result<(), String> {
         // Hashes of the keys need much less memory than the keys. For 3 million keys, the probability of a wrong count
         // due to a collision is below one in a million.
-        let (hasher, mut keys) = (RandomState::new(), HashSet::new());
+        let hasher = RandomState::new();
+        let mut keys = HashSet::new();
         let mut releaser = file::PageReleaser::new(tx);
         let progress = progress::bytes("reading records", tx.size_in_use());
+
         for bucket in Bucket::BY_NAME.into_iter().filter(|bucket| tx.has_bucket(*bucket)) {
             self.hash = crc32c::crc32c_append(self.hash, bucket.name().as_bytes());
             tx.for_each(bucket, &[], None, |key, value| {
@@ -115,6 +119,7 @@ impl Status {
                 if bucket != Bucket::Key {
                     return Ok(());
                 }
+
                 let record = RecordKey::from_bytes(key)
                     .ok_or_else(|| Malformed(format!("cannot parse revision key: {}", golang::quote(key))))?;
                 self.revision = record.revision.main;
@@ -123,10 +128,10 @@ impl Status {
                 })?;
                 let hash = hasher.hash_one(&kv.key);
                 if record.tombstone {
-                    keys.remove(&hash)
+                    keys.remove(&hash);
                 } else {
-                    keys.insert(hash)
-                };
+                    keys.insert(hash);
+                }
                 Ok(())
             })
             .map_err(|Malformed(text)| text)?;
