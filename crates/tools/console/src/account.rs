@@ -41,6 +41,7 @@ pub fn measure(tx: &ReadTx, prefix: &Key, is_wanted: impl Fn() -> bool) -> Resul
         versions.live_bytes = if is_live { bytes } else { 0 };
         versions.writes = kv.version.unsigned_abs();
     }
+
     let mut account = Account { size: tx.size(), free: tx.size() - tx.size_in_use(), ..Account::default() };
     let mut tree = Tree::new(prefix.clone());
     for (key, Versions { live_bytes, stored_bytes, writes }) in keys {
@@ -52,6 +53,7 @@ pub fn measure(tx: &ReadTx, prefix: &Key, is_wanted: impl Fn() -> bool) -> Resul
             tree.add(&key, usage);
         }
     }
+
     account.overhead = tx.size_in_use().saturating_sub(account.live + account.history + account.deleted);
     Ok(Some((account, tree.summary())))
 }

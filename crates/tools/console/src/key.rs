@@ -59,7 +59,8 @@ impl From<Key> for String {
 
 impl From<String> for Key {
     fn from(text: String) -> Key {
-        let (mut bytes, mut rest) = (Vec::new(), text.as_bytes());
+        let mut bytes = Vec::new();
+        let mut rest = text.as_bytes();
         while let Some(first) = rest.first() {
             let (byte, len) = escaped_byte(rest).map_or((*first, 1), |byte| (byte, 4));
             bytes.push(byte);

@@ -26,6 +26,7 @@ pub async fn check_put(source: &Source, key: &[u8], value: &[u8]) -> Result<()> 
         Decoded::Object(object) => Some(object),
         _ => None,
     };
+
     let neighbours = neighbours(source, key).await?;
     if neighbours.is_empty() && !is_in_used_registry(source, key).await? {
         return Ok(());
@@ -36,8 +37,10 @@ pub async fn check_put(source: &Source, key: &[u8], value: &[u8]) -> Result<()> 
     if !object.has_valid_metadata() {
         return refuse("A field in the metadata of the object has the wrong type");
     }
+
     let mut expected = (!fits_folder(&object, key, value))
         .then(|| "Kubernetes expects another kind or encoding at this key".to_owned());
+
     for kv in &neighbours {
         let (Decoded::Object(other) | Decoded::UnknownKind(other)) = kubernetes::decode(&kv.value) else {
             continue;
@@ -87,6 +90,7 @@ async fn neighbours(source: &Source, key: &[u8]) -> Result<Vec<KeyValue>> {
         limit: SAMPLES_PER_FOLDER,
         ..range::key(folder.to_vec())
     }));
+
     let mut found: Vec<KeyValue> = Vec::new();
     for request in requests {
         let samples = read_if_permitted(source, request).await?;
@@ -100,7 +104,8 @@ async fn neighbours(source: &Source, key: &[u8]) -> Result<Vec<KeyValue>> {
 
 /// Returns whether `kv` is an object of an API server, and `key` is in the folder of its kind.
 fn is_listed_with(kv: &KeyValue, key: &[u8]) -> bool {
-    let (decoded, usual_folder) = (kubernetes::decode(&kv.value), registry_folder(&kv.key));
+    let decoded = kubernetes::decode(&kv.value);
+    let usual_folder = registry_folder(&kv.key);
     let field = |name: &str| decoded.content().and_then(|content| content["metadata"][name].as_str());
     let is_object = match &decoded {
         Decoded::Plain(_) | Decoded::Json(_) => false,
@@ -108,6 +113,7 @@ fn is_listed_with(kv: &KeyValue, key: &[u8]) -> bool {
         // Other programs store manifests in JSON, which have no UID.
         _ => usual_folder.is_some() || field("uid").is_some(),
     };
+
     let folder = usual_folder.or_else(|| {
         let parent = kv.key.strip_suffix(field("name")?.as_bytes()).filter(|rest| rest.ends_with(b"/"))?;
         let namespace = field("namespace").filter(|name| !name.is_empty());

@@ -1,6 +1,6 @@
 //! Earlier states of the source, from its own history or from a continuous backup.
 //!
-//! Each question to a backup replays it from a base, so the answers are kept.
+//! Each query of a backup replays it from a base, so the results are cached.
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::time::Instant;
@@ -49,6 +49,13 @@ struct Export {
     timelines: [u64; 2],
 }
 
+/// The requests that an export serves later.
+enum Timeline {
+    /// The export was requested without a timeline, so it also serves other such requests.
+    Unnamed,
+    /// It serves only requests that name its timeline.
+    Named,
+}
 /// The recent changes in the backup, oldest first.
 #[derive(Default)]
 pub struct Log {
@@ -82,8 +89,9 @@ impl Past {
 
     /// Opens a state. The user must be permitted to read `key`, also if the state is from the backup.
     pub(crate) async fn state(&self, source: &Source, moment: Moment, key: &[u8]) -> Result<State> {
-        let (Moment { revision, timeline }, own) = (moment, source.state().at(moment.revision));
-        if revision <= 0 || timeline == 0 && !self.has_backup() {
+        let Moment { revision, timeline } = moment;
+        let own = source.state().at(revision);
+        if revision <= 0 || (timeline == 0 && !self.has_backup()) {
             return Ok(own);
         }
         match own.at(if timeline == 0 { revision } else { 0 }).latest_revision(key).await {
@@ -91,24 +99,28 @@ impl Past {
             Err(error) if !error.is_compacted() => return Err(error.into()),
             _ => {}
         }
+
         if let Some(state) = self.exported(moment) {
             return Ok(state);
         }
-        let _turn = self.exporting.lock().await;
+        let _guard = self.exporting.lock().await;
         match self.exported(moment) {
             Some(state) => Ok(state),
             None => {
                 let mut flags = vec![format!("--at-revision={revision}")];
-                flags.extend((timeline > 0).then(|| format!("--timeline={timeline}")));
-                Ok(self.export(&flags, timeline == 0).await?.0)
+                if timeline > 0 {
+                    flags.push(format!("--timeline={timeline}"));
+                }
+                let requested = if timeline == 0 { Timeline::Unnamed } else { Timeline::Named };
+                Ok(self.export(&flags, requested).await?.0)
             }
         }
     }
 
     /// Returns the last state up to a time. It can be much older, because an idle cluster records nothing.
     pub(crate) async fn at_time(&self, time: &str) -> Result<Exported> {
-        let _turn = self.exporting.lock().await;
-        let problem = match self.export(&[format!("--at-time={time}")], false).await {
+        let _guard = self.exporting.lock().await;
+        let problem = match self.export(&[format!("--at-time={time}")], Timeline::Named).await {
             Err(problem) if problem.problem.contains("does not cover") => problem.problem,
             result => return Ok(result?.1),
         };
@@ -121,16 +133,20 @@ impl Past {
                 advice,
             ));
         };
-        Ok(self.export(&Vec::from_iter(flags.split(' ').map(str::to_owned)), false).await?.1)
+        Ok(self.export(&Vec::from_iter(flags.split(' ').map(str::to_owned)), Timeline::Named).await?.1)
     }
 
     /// Returns the log. One that reaches revision `needed` is not read again.
     pub(crate) async fn log(&self, needed: Option<i64>) -> Result<MutexGuard<'_, Log>> {
-        let (backup, mut log) = (self.backup()?, self.log.lock().await);
+        let backup = self.backup()?;
+        let mut log = self.log.lock().await;
+
         let suffices = needed.is_some() && log.changes.back().map(|change| change.revision) >= needed;
         if !suffices && log.expires < Some(Instant::now()) {
             *log = Log::default();
-            let (start, mut new, mut bytes) = (Instant::now(), Log::default(), 0);
+            let start = Instant::now();
+            let mut new = Log::default();
+            let mut bytes = 0;
             let size = |change: &Change| size_of::<Change>() + change.key.len();
             let add = |change: Change| {
                 bytes += size(&change);
@@ -138,9 +154,11 @@ impl Past {
                 while bytes > LOG_BYTES_MAX
                     && let Some(oldest) = new.changes.pop_front()
                 {
-                    (bytes, new.is_cut) = (bytes - size(&oldest), true);
+                    bytes -= size(&oldest);
+                    new.is_cut = true;
                 }
             };
+
             backup.changes(&[format!("--since={}", self.since)], add).await?;
             *log = Log { expires: Some(Instant::now() + start.elapsed() * LOG_REUSE), ..new };
         }
@@ -155,10 +173,13 @@ impl Past {
         self.exports.borrow().iter().find(has_moment).map(|export| export.file.state().at(revision))
     }
 
-    async fn export(&self, flags: &[String], is_only_timeline: bool) -> Result<(State, Exported)> {
+    async fn export(&self, flags: &[String], timeline: Timeline) -> Result<(State, Exported)> {
         self.exports.borrow_mut().truncate(EXPORTS_MAX - 1);
         let (file, exported) = self.backup()?.export(flags).await?;
-        let requested = if is_only_timeline { 0 } else { exported.timeline };
+        let requested = match timeline {
+            Timeline::Unnamed => 0,
+            Timeline::Named => exported.timeline,
+        };
         let state = file.state();
         self.exports.borrow_mut().push_front(Export { file, timelines: [requested, exported.timeline] });
         Ok((state, exported))

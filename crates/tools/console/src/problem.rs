@@ -171,7 +171,9 @@ impl From<bulk::Error> for Problem {
             ),
             error => {
                 let mut text = error.to_string();
-                text.get_mut(..1).into_iter().for_each(str::make_ascii_uppercase);
+                if let Some(first) = text.get_mut(..1) {
+                    first.make_ascii_uppercase();
+                }
                 Problem::new(StatusCode::UNPROCESSABLE_ENTITY, text, "")
             }
         }

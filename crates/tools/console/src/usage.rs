@@ -97,6 +97,7 @@ impl Tree {
                 Node::new(name, folder.is_some())
             });
         }
+
         if self.growth_bytes > GROWTH_BYTES_MAX {
             self.growth_bytes = 0;
             self.root.prune(self.root.usage, key);
@@ -124,6 +125,7 @@ impl Node {
         if !is_large && !is_open(self) {
             return;
         }
+
         for measure in MEASURES.iter().filter(|measure| measure(&total) > 0) {
             children.sort_by_key(|child| Reverse((is_open(child), measure(&child.usage))));
             for mut child in children.drain(..children.len().min(CHILDREN_MAX)) {

@@ -43,7 +43,8 @@ pub async fn rights(source: &Source) -> Result<Value> {
 }
 
 fn permission(permission: &Permission) -> Value {
-    let (key, end) = (&permission.key[..], &permission.range_end[..]);
+    let key = &permission.key[..];
+    let end = &permission.range_end[..];
     let scope = match (key, end) {
         (_, b"") => "key",
         (b"" | b"\0", b"\0") => "all",

@@ -1,4 +1,4 @@
-//! Changes users and roles, and revokes leases. The page first shows the equal command, and any warning.
+//! Changes users and roles, and revokes leases. The page first shows the equivalent command, and any warning.
 use bulk::{KeyRange, count_keys, fits_shell, shell_word};
 use bytes::Bytes;
 use client::{Client, range};
@@ -86,6 +86,7 @@ pub async fn execute(source: &Source, Request { step, password }: Request) -> Re
     {
         return Err(Problem::new(StatusCode::BAD_REQUEST, "The password is empty.", "Type one."));
     }
+
     match send(&cluster.client, step, password).await {
         Ok(()) => Ok(json!({})),
         Err(problem) if problem.is_timeout() => {
@@ -186,9 +187,11 @@ fn command(step: &Step, connection: &[String]) -> String {
         }
         Step::RevokeLease { id } => ("lease revoke", None, vec![id.clone().into()]),
     };
+
     if !args.iter().all(|arg| fits_shell(arg)) {
         return "# no command: a shell cannot pass a NUL byte or a final line feed".into();
     }
+
     let separator = args.iter().any(|arg| arg.starts_with(b"-")).then_some("--");
     let args = Vec::from_iter(args.iter().map(|arg| shell_word(arg)));
     let words = ["etcdctl"].into_iter().chain(connection.iter().map(String::as_str)).chain([verb]);
@@ -210,18 +213,20 @@ async fn warning(source: &Source, step: &Step) -> Result<Option<String>> {
         let keys = source.lease(leases::parse_id(id)?, true).await?.map_or(0, |lease| lease.keys.len());
         return Ok((keys > 0).then(|| format!("This deletes {}.", count_keys(keys))));
     }
+
     let access = source.access().await?;
     if !access.is_enabled && matches!(step, Step::SetPassword { .. }) {
         let text = "A user who was created without a password keeps none. While authentication is off, the console cannot \
                     tell whether this is one.";
         return Ok(Some(text.into()));
     }
+
     let roots = access.users.iter().filter(|(_, roles)| roles.iter().any(|role| role == ROOT));
     let lockout = lockout(step, &Vec::from_iter(roots.map(|(name, _)| name.as_str())));
     Ok(lockout.or_else(|| consequence(step, &access.users)))
 }
 
-/// Says who gains or loses access by a step with a wide effect. `users` has each user with its roles.
+/// Describes who gains or loses access by a step with a wide effect. `users` has each user with its roles.
 fn consequence(step: &Step, users: &[(String, Vec<String>)]) -> Option<String> {
     let printable = |name: &str| Key::copy(name.as_bytes()).to_string();
     let holders = |Name(role): &Name| {

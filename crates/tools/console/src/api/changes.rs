@@ -43,13 +43,22 @@ pub async fn events(
     let mut events = VecDeque::<Value>::new();
     loop {
         // An empty message keeps proxies from closing the stream.
-        output
-            .send(json!({"events": std::mem::take(&mut events), "total": total, "revision": watch.revision, "hasGap": has_gap}))
-            .await;
+        let message = json!({
+            "events": std::mem::take(&mut events),
+            "total": total,
+            "revision": watch.revision,
+            "hasGap": has_gap,
+        });
+        output.send(message).await;
         let list = |kv: KeyValue| {
             total = total.saturating_add(1);
             events.truncate(EVENTS_MAX - 1);
-            events.push_front(json!({"key": Key(kv.key), "revision": kv.mod_revision, "version": kv.version, "size": kv.value.len()}));
+            events.push_front(json!({
+                "key": Key(kv.key),
+                "revision": kv.mod_revision,
+                "version": kv.version,
+                "size": kv.value.len(),
+            }));
         };
         watch.receive(EVENTS_INTERVAL, output, list).await?;
     }
@@ -57,7 +66,8 @@ pub async fn events(
 
 pub async fn activity(source: &Source, prefix: Key, output: &Output) -> Result<()> {
     let mut watch = Watch::start(source, prefix.clone(), 0).await?;
-    let (start, mut tree) = (Instant::now(), Tree::new(prefix));
+    let start = Instant::now();
+    let mut tree = Tree::new(prefix);
     loop {
         output.send(json!({"tree": tree.summary(), "seconds": start.elapsed().as_secs_f64()})).await;
         let count = |kv: KeyValue| tree.add(&kv.key, Usage { writes: 1, ..Usage::default() });
@@ -80,16 +90,19 @@ struct Watch<'a> {
 impl<'a> Watch<'a> {
     /// Watches the changes after a revision, or from now on if that is 0 or compacted.
     async fn start(source: &'a Source, prefix: Key, after: i64) -> Result<Watch<'a>> {
-        let (cluster, ranges) = (source.cluster()?, source.readable(&prefix.0).await?);
+        let cluster = source.cluster()?;
+        let ranges = source.readable(&prefix.0).await?;
         if ranges.len() > RANGES_MAX {
             let problem = "This user has too many separate permissions here to watch them all.";
             return Err(Problem::new(StatusCode::CONFLICT, problem, "Choose a folder."));
         }
+
         let probe =
             RangeRequest { revision: after, keys_only: true, ..client::range::key(ranges[0].0.clone()) };
         let can_resume = after > 0 && !source.range(probe).await.is_err_and(|problem| problem.is_compacted());
         let revision = if can_resume { after } else { source.revision(&ranges[0].0).await? };
         let start_revision = revision.saturating_add(1);
+
         let watch = |(key, range_end): KeyRange| {
             let request = WatchCreateRequest {
                 key,
@@ -114,7 +127,8 @@ impl<'a> Watch<'a> {
         output: &Output,
         mut each: impl FnMut(KeyValue),
     ) -> Result<()> {
-        let (end, mut is_idle) = (Instant::now() + interval, true);
+        let end = Instant::now() + interval;
+        let mut is_idle = true;
         while Instant::now() < end
             && let Ok(response) = tokio::time::timeout_at(end.into(), self.responses.next()).await
         {
@@ -136,6 +150,7 @@ impl<'a> Watch<'a> {
                 each(kv);
             }
         }
+
         // Go etcd checks the permission only when a watch begins.
         if self.cluster.is_visitor {
             for range in &self.ranges {
@@ -145,6 +160,7 @@ impl<'a> Watch<'a> {
                 }
             }
         }
+
         // A watch reconnects silently, but a member that is down or has no leader must not look idle.
         let present = State::of_cluster(&self.cluster.client);
         if !is_idle {
@@ -153,8 +169,9 @@ impl<'a> Watch<'a> {
         loop {
             match present.latest_revision(&self.ranges[0].0).await {
                 Ok(latest) => {
-                    // The changes up to the previous one have had a whole interval to arrive.
-                    self.revision = self.revision.max(std::mem::replace(&mut self.idle_revision, latest));
+                    // The changes up to the previous revision have had a whole interval to arrive.
+                    let previous = std::mem::replace(&mut self.idle_revision, latest);
+                    self.revision = self.revision.max(previous);
                     return Ok(());
                 }
                 Err(error) => output.send(json!(Problem::from(error))).await,

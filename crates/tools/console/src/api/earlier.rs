@@ -1,4 +1,4 @@
-//! Helps to choose an earlier moment.
+//! Helps to choose an earlier point in time.
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bulk::revert::history::{Change, Group, Groups, Kind};
@@ -50,7 +50,9 @@ pub async fn groups(source: &Source, past: &Past, request: GroupsRequest) -> Res
             // The cluster decides who may see the keys.
             source.state().count(selection.bounds()).await?;
             let log = past.log(None).await?;
-            log.changes.iter().for_each(|change| groups.add(change.clone()));
+            for change in &log.changes {
+                groups.add(change.clone());
+            }
             match log.changes.front().filter(|_| log.is_cut) {
                 Some(first) => format!(
                     "The backup from revision {} on. `etcdctl revert` lists older changes.",
@@ -74,13 +76,16 @@ pub async fn groups(source: &Source, past: &Past, request: GroupsRequest) -> Res
             "The history in the snapshot, since its last compaction.".into()
         }
     };
-    let (edits, (groups, omitted)) = (groups.edits(GROUPS_MAX), groups.finish(GROUPS_MAX));
+
+    let edits = groups.edits(GROUPS_MAX);
+    let (groups, omitted) = groups.finish(GROUPS_MAX);
     let edits =
         edits.iter().filter_map(|change| Some((change, change.revision, change.edit.as_ref()?.to_string())));
     let mut rows = Vec::from_iter(
         groups.iter().map(|group: &Group| (&group.first, group.last_revision, group.summary())).chain(edits),
     );
     rows.sort_by_key(|(first, ..)| (first.timeline, first.revision));
+
     let row = |(first, last, summary): (&Change, i64, String)| {
         let namespace = past.registry.place(&first.key).and_then(|place| place.scope());
         json!({"first": describe(first), "last": last, "summary": summary, "namespace": namespace})

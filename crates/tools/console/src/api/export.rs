@@ -52,11 +52,13 @@ pub async fn open(source: &Source, past: &Past, request: Request) -> Result<Expo
         // A backup has no permissions, so the cluster decides who may read the whole folder.
         source.state().count(range::prefix(prefix)).await?;
     }
+
     let state = match source {
         // The reads are linearizable, because the member that serves a later page may lag behind.
         Source::Cluster(cluster) if revision <= 0 => State::of_cluster(&cluster.client),
         _ => past.state(source, request.moment, prefix).await?,
     };
+
     if revision <= 0 {
         revision = state.latest_revision(prefix).await?;
     }
@@ -97,7 +99,7 @@ fn without_secrets(mut page: Vec<KeyValue>) -> Vec<KeyValue> {
     page
 }
 
-/// Loses nothing, because the encoder writes JSON, and whole keys at a time.
+/// The conversion is lossless, because the encoder writes JSON, and whole keys at a time.
 fn to_text(part: &[u8]) -> String {
     String::from_utf8_lossy(part).into_owned()
 }

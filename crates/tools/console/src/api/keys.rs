@@ -63,6 +63,7 @@ pub async fn list(source: &Source, past: &Past, Request { prefix, from, moment }
         }
         page => (page?, KeySet::of([range::prefix(&prefix.0)])),
     };
+
     if moment.revision > 0 {
         let present = source.state();
         let compare = async |entry: &mut Entry| -> Result<()> {
@@ -79,6 +80,7 @@ async fn whole_page(state: &State, prefix: &Key, from: &Key) -> Result<Page> {
     let mut entries = Vec::new();
     let mut level = Level::new(&prefix.0);
     level.skip_to(from.0.clone());
+
     while start.elapsed() < DURATION_MAX
         && entries.len() <= ENTRIES_MAX
         && let Some(page) = level.next(state).await?
@@ -91,6 +93,7 @@ async fn whole_page(state: &State, prefix: &Key, from: &Key) -> Result<Page> {
             entries.push(Entry { key, count: count.filter(|_| is_folder), now: None });
         }
     }
+
     let next = entries.get(ENTRIES_MAX).map(|entry| &entry.key.0).or(level.cursor()).cloned().map(Key);
     entries.truncate(ENTRIES_MAX);
     Ok(Page { entries, total: level.total(), next })

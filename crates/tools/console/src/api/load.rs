@@ -41,7 +41,8 @@ impl Load {
             let advice = "Restart the console with a `--user` or `--cert` that has this role.";
             Problem::new(StatusCode::FORBIDDEN, "Only the role root may see the load.", advice)
         })?;
-        Ok(last.insert((Instant::now(), json!(printable(top)))).1.clone())
+        let (_, top) = last.insert((Instant::now(), json!(printable(top))));
+        Ok(top.clone())
     }
 
     pub async fn quotas(&self, cluster: &Cluster) -> Value {

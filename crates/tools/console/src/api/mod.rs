@@ -55,7 +55,7 @@ pub enum Reply {
 }
 
 impl Api {
-    /// Must be called within a `LocalSet`. `sibling` is of another session of the same user.
+    /// Must be called within a `LocalSet`. `sibling` belongs to another session of the same user.
     pub fn start(source: Source, past: Rc<Past>, load: LoadSample, sibling: Option<&Api>) -> Api {
         let mut api = Api {
             source: Rc::new(source),
@@ -66,7 +66,8 @@ impl Api {
             plans: Plans::new(sibling.map(|other| &other.plans)),
             tasks: JoinSet::new(),
         };
-        let (source, monitor) = (Rc::clone(&api.source), Rc::clone(&api.monitor));
+        let source = Rc::clone(&api.source);
+        let monitor = Rc::clone(&api.monitor);
         api.tasks.spawn_local(async move {
             if let Source::Cluster(cluster) = &*source {
                 monitor.run(cluster).await;
@@ -75,7 +76,7 @@ impl Api {
         api
     }
 
-    /// `is_trusted` says whether the user may see what the console reads by itself, such as the backup and metrics.
+    /// Executes a call. `is_trusted` is whether the user may see what the console reads by itself, such as the backup and metrics.
     pub async fn call(&self, name: &str, body: &[u8], is_trusted: bool) -> Result<Reply> {
         let Api { source, monitor, streams, load, past, plans, .. } = self;
         let past = if past.has_backup() && !is_trusted { &past.without_backup() } else { &**past };
@@ -147,7 +148,12 @@ fn session(source: &Source, past: &Past) -> Value {
             })
         }
         Source::Snapshot(snapshot) => {
-            json!({"mode": "snapshot", "source": snapshot.file.path.to_string_lossy(), "user": null, "hasBackup": false})
+            json!({
+                "mode": "snapshot",
+                "source": snapshot.file.path.to_string_lossy(),
+                "user": null,
+                "hasBackup": false,
+            })
         }
     }
 }

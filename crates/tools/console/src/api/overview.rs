@@ -17,10 +17,16 @@ pub async fn show(source: &Source, monitor: &Monitor) -> Result<Value> {
         source.trusted().await?;
         return Ok(monitor.read(cluster).await.into());
     };
+
     let mut members = snapshot.members()?;
     members.sort_by(|left, right| left.name.cmp(&right.name));
     let members = members.iter().map(|member| {
-        json!({"id": format!("{:x}", member.id), "name": member.name, "peerUrls": member.peer_urls, "isLearner": member.is_learner})
+        json!({
+            "id": format!("{:x}", member.id),
+            "name": member.name,
+            "peerUrls": member.peer_urls,
+            "isLearner": member.is_learner,
+        })
     });
     Ok(json!({
         "kind": "snapshot",
@@ -54,6 +60,7 @@ fn member(State { sample, report, .. }: &State, member: &MemberSample) -> Value 
     let certificates =
         reports.flat_map(|report| &report.responses).flat_map(|responses| &responses.certificates);
     let certificate = certificates.min_by(|left, right| left.1.total_cmp(&right.1));
+
     let status = member.status.as_ref().ok().map(|status| {
         json!({
             "role": members::role(member.id, status),
@@ -84,12 +91,14 @@ fn finding(Finding { severity, problem, advice }: &Finding) -> Value {
 fn backup(sample: &Sample) -> Value {
     let metrics = || sample.members.iter().flat_map(|member| &member.metrics);
     let max = |name: &str| metrics().filter_map(|metrics| metrics.sum(name)).fold(0.0, f64::max);
-    let (lag_s, failures) = (max(BACKUP_LAG), max("balsa_backup_failures_total"));
+    let lag_s = max(BACKUP_LAG);
+    let failures = max("balsa_backup_failures_total");
     let base = max("balsa_backup_last_base_timestamp_seconds");
+
     let state = match () {
         () if metrics().next().is_none() => "unknown",
         () if metrics().all(|metrics| metrics.sum(BACKUP_LAG).is_none()) => "unsupported",
-        () if lag_s > BACKUP_LAG_MAX_S || base == 0.0 && failures > 0.0 => "failing",
+        () if lag_s > BACKUP_LAG_MAX_S || (base == 0.0 && failures > 0.0) => "failing",
         () if max("balsa_backup_problem") > 0.0 => "failing",
         () if base > 0.0 => "running",
         () if lag_s > 0.0 => "starting",

@@ -29,7 +29,7 @@ pub type Report = fn(&Plan, &Outcome, &Cluster) -> Vec<String>;
 /// The latest previews of one session.
 pub struct Plans {
     session: u64,
-    /// Those of all sessions of the user, oldest first.
+    /// The previews of all sessions of the user, oldest first.
     shown: Rc<RefCell<VecDeque<Shown>>>,
 }
 
@@ -39,7 +39,7 @@ struct Shown {
     work: Work,
 }
 
-/// A plan, and what to say after it.
+/// A plan, and how to report its outcome.
 pub struct Work {
     pub plan: Plan,
     pub report: Report,
@@ -48,7 +48,7 @@ pub struct Work {
 }
 
 impl Plans {
-    /// `sibling` is of another session of the same user.
+    /// `sibling` belongs to another session of the same user.
     pub fn new(sibling: Option<&Plans>) -> Plans {
         Plans {
             session: rand::random(),
@@ -58,7 +58,8 @@ impl Plans {
 
     /// Returns the number of the plan. It is random, so that the page of an earlier session confirms no other plan.
     pub fn keep(&self, work: Work) -> u32 {
-        let (number, mut shown) = (rand::random(), self.shown.borrow_mut());
+        let number = rand::random();
+        let mut shown = self.shown.borrow_mut();
         shown.push_back(Shown { session: self.session, number, work });
         if shown.len() > PLANS_MAX {
             shown.pop_front();
@@ -80,12 +81,15 @@ impl Plans {
 }
 
 pub async fn apply(source: &Source, Work { mut plan, report, vacated }: Work, output: &Output) -> Result<()> {
-    let (cluster, mut outcome, mut done) = (source.writable()?, Outcome::default(), 0);
+    let cluster = source.writable()?;
+    let mut outcome = Outcome::default();
+    let mut done = 0;
     let advance = |count: usize| {
         done += count;
         output.offer(json!({"done": done}));
         true
     };
+
     let result = plan.apply(&cluster.client, &mut outcome, advance).await;
     let mut lines = report(&plan, &outcome, cluster);
     if let Some(folder) = vacated.filter(|_| result.is_ok())
@@ -94,6 +98,7 @@ pub async fn apply(source: &Source, Work { mut plan, report, vacated }: Work, ou
         let keys = count_keys(usize::try_from(left).unwrap_or(usize::MAX));
         lines.push(format!("The old folder still has {keys}, skipped or added since the preview. Rename it again for the rest."));
     }
+
     output.send(json!({"done": done, "written": outcome.written, "lines": lines})).await;
     Ok(result?)
 }

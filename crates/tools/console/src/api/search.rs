@@ -39,9 +39,18 @@ struct Progress {
     total: i64,
     is_restricted: bool,
     /// `None` while the search runs.
-    end: Option<&'static str>,
+    end: Option<End>,
 }
 
+/// Why a search has ended.
+#[derive(Serialize)]
+#[serde(rename_all = "lowercase")]
+enum End {
+    /// All keys were read.
+    Complete,
+    /// There are more than [`MATCHES_MAX`] matches.
+    More,
+}
 pub async fn find(
     source: &Source,
     (state, Request { text, in_values, .. }): (State, Request),
@@ -52,17 +61,19 @@ pub async fn find(
     if let Source::Cluster(cluster @ Cluster { user: None, .. }) = source {
         cluster.check_readable(client::range::prefix(b"")).await?;
     }
+
     let mut keys = Readable::open(source, &state, b"", in_values).await?;
     let mut progress =
         Progress { total: keys.total, is_restricted: keys.is_restricted, ..Progress::default() };
-    let (mut found, mut reported) = (0, Instant::now());
+    let mut found = 0;
+    let mut reported = Instant::now();
     while found <= MATCHES_MAX
         && let Some(mut page) = keys.next(&state).await?
     {
         progress.read += page.len();
         let finder = finder.clone();
         let page = blocking(move || {
-            page.retain(|kv| contains(&kv.key, &finder) || in_values && value_contains(kv, &finder));
+            page.retain(|kv| contains(&kv.key, &finder) || (in_values && value_contains(kv, &finder)));
             Ok(page)
         })
         .await?;
@@ -74,7 +85,8 @@ pub async fn find(
             reported = Instant::now();
         }
     }
-    progress.end = Some(if found > MATCHES_MAX { "more" } else { "complete" });
+
+    progress.end = Some(if found > MATCHES_MAX { End::More } else { End::Complete });
     output.send(json!(progress)).await;
     Ok(())
 }

@@ -41,13 +41,24 @@ async fn estimate(source: &Source, prefix: Key, mut obstacle: Problem, output: &
         let advice = "Use a user with that role, or open a backup with `--snapshot`.";
         obstacle = Problem::new(obstacle.status, "Only the role root may read the whole database.", advice);
     }
+
     let mut keys = Readable::open(source, &source.state(), &prefix.0, true).await?;
     let mut oldest = source.state().oldest_revision(&keys.start).await?;
-    let (mut tree, mut reported) = (Tree::new(prefix), Instant::now());
+    let mut tree = Tree::new(prefix);
+    let mut reported = Instant::now();
     let status = source.cluster()?.client.status(StatusRequest {}).await.ok();
     let file =
         status.map(|status| json!({"size": status.db_size, "free": status.db_size - status.db_size_in_use}));
-    let message = |tree: &Tree, total: i64, is_done: bool| json!({"tree": tree.summary(), "file": file, "obstacle": obstacle, "total": total, "isDone": is_done});
+    let message = |tree: &Tree, total: i64, is_done: bool| {
+        json!({
+            "tree": tree.summary(),
+            "file": file,
+            "obstacle": obstacle,
+            "total": total,
+            "isDone": is_done,
+        })
+    };
+
     while let Some(page) = keys.next(&source.state()).await? {
         let old = loop {
             match old_keys(source, &page, oldest).await {

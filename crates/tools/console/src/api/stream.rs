@@ -84,8 +84,10 @@ impl Streams {
                 "Close another tab of this console.",
             )
         })?;
+
         let (sender, receiver) = mpsc::channel(1);
-        let (source, output) = (Rc::clone(source), Output(sender));
+        let source = Rc::clone(source);
+        let output = Output(sender);
         tokio::task::spawn_local(async move {
             let result = tokio::select! {
                 result = produce(&source, request, &output) => result,

@@ -72,7 +72,8 @@ pub async fn copy_or_rename(source: &Source, past: &Past, plans: &Plans, request
     {
         objects::check_put(source, &step.key, &kv.value).await?;
     }
-    if plan.writes().any(|step| is_object(&step.key) || is_rename && is_object(&transfer.source(&step.key))) {
+    if plan.writes().any(|step| is_object(&step.key) || (is_rename && is_object(&transfer.source(&step.key))))
+    {
         plan.warnings.push("an object of Kubernetes has its name in its value too, so prefer kubectl".into());
     }
     preview(cluster, plans, plan, Some(&transfer)).await
@@ -97,6 +98,7 @@ async fn preview(
         lines.push(format!("Delete {} with the old name:", count_keys(writes)));
         lines.push(format!("  {}", Key(rename.from.clone())));
     }
+
     lines.extend(plan.warnings.iter().map(|warning| format!("Warning: {warning}")));
     let vacated = rename.filter(|rename| rename.is_folder).map(|rename| rename.from.clone());
     let created = plan.writes().filter(|step| step.action == Action::Create).count();

@@ -32,9 +32,9 @@ pub struct Request {
 pub async fn show(source: &Source, past: &Past, request: Request) -> Result<Value> {
     let state = past.state(source, request.moment, &request.key.0).await?;
     let Some(kv) = state.get(&request.key.0).await? else { return Ok(Value::Null) };
-    let turn = FORMATTING.acquire().await;
+    let permit = FORMATTING.acquire().await;
     blocking(move || {
-        let _turn = turn;
+        let _permit = permit;
         Ok(describe(&kv, request.reveal))
     })
     .await
@@ -114,7 +114,8 @@ fn json_text(value: &[u8]) -> Option<&str> {
 /// Turns each number of valid JSON that may be rounded into a string that begins with `marker`. Returns `None` if there
 /// is no such number.
 fn mark_long_numbers(json: &str, marker: &str) -> Option<String> {
-    let (mut rest, mut marked) = (json, String::new());
+    let mut rest = json;
+    let mut marked = String::new();
     while let Some(start) = rest.find(|c: char| c == '"' || c == '-' || c.is_ascii_digit()) {
         marked.push_str(&rest[..start]);
         rest = &rest[start..];
@@ -151,17 +152,21 @@ struct Indented<'a>(&'a str);
 
 impl Display for Indented<'_> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (mut rest, mut previous, mut indent) = (self.0.trim(), "", 0_usize);
+        let mut rest = self.0.trim();
+        let mut previous = "";
+        let mut indent = 0_usize;
         while !rest.is_empty() {
             let len = if rest.starts_with('"') { golang::quoted_len(rest.as_bytes()) } else { Some(1) };
             let (token, after) = len.and_then(|len| rest.split_at_checked(len)).ok_or(fmt::Error)?;
-            let (has_opened, closes) = (matches!(previous, "{" | "["), matches!(token, "}" | "]"));
+            let has_opened = matches!(previous, "{" | "[");
+            let closes = matches!(token, "}" | "]");
             indent = (indent + 2 * usize::from(has_opened)).saturating_sub(2 * usize::from(closes));
             if has_opened != closes || previous == "," {
                 write!(out, "\n{:indent$}", "")?;
             }
             out.write_str(if token == ":" { ": " } else { token })?;
-            (previous, rest) = (token, after.trim_start());
+            previous = token;
+            rest = after.trim_start();
         }
         Ok(())
     }

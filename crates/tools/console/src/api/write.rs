@@ -37,6 +37,7 @@ pub async fn write(source: &Source, Request { key: Key(key), revision, change }:
         target_union: Some(TargetUnion::ModRevision(revision)),
         ..Compare::default()
     };
+
     let request = match change {
         Change::Put(value) => {
             let value = BASE64_STANDARD.decode(value).map_err(Problem::bad_request)?;
@@ -46,6 +47,7 @@ pub async fn write(source: &Source, Request { key: Key(key), revision, change }:
         }
         Change::Delete => RequestDeleteRange(DeleteRangeRequest { key, ..DeleteRangeRequest::default() }),
     };
+
     let txn = TxnRequest {
         compare: vec![is_unchanged],
         success: vec![RequestOp { request: Some(request) }],

@@ -1,4 +1,4 @@
-//! Hands an answer to a connection part by part, so that the console knows how long the answer takes its memory.
+//! Hands an answer to a connection part by part, so that the console knows how long the answer occupies memory.
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -15,25 +15,28 @@ pub struct Answer {
 }
 
 /// The sending end of an [`Answer`].
-pub struct Page {
+pub struct AnswerSender {
     parts: mpsc::Sender<Bytes>,
     hang_up: Rc<Notify>,
     is_within_message: bool,
 }
 
 /// `hang_up` closes the connection that gets the answer.
-pub fn open(len: Option<usize>, hang_up: &Rc<Notify>) -> (Page, Answer) {
+pub fn open(len: Option<usize>, hang_up: &Rc<Notify>) -> (AnswerSender, Answer) {
     let (sender, parts) = mpsc::channel(1);
-    (Page { parts: sender, hang_up: Rc::clone(hang_up), is_within_message: false }, Answer { parts, len })
+    (
+        AnswerSender { parts: sender, hang_up: Rc::clone(hang_up), is_within_message: false },
+        Answer { parts, len },
+    )
 }
 
-impl Page {
-    /// Returns `None` if the page has left, or has taken no part for the time of `patience`.
-    pub async fn send(&mut self, message: &str, patience: Duration) -> Option<()> {
+impl AnswerSender {
+    /// Returns `None` if the page has left, or has not taken a part within `timeout`.
+    pub async fn send(&mut self, message: &str, timeout: Duration) -> Option<()> {
         self.is_within_message = true;
         for part in message.as_bytes().chunks(PART_BYTES) {
             // A slice would keep the whole message in memory.
-            tokio::time::timeout(patience, self.parts.send(Bytes::copy_from_slice(part))).await.ok()?.ok()?;
+            tokio::time::timeout(timeout, self.parts.send(Bytes::copy_from_slice(part))).await.ok()?.ok()?;
         }
         self.is_within_message = false;
         Some(())
@@ -49,8 +52,8 @@ impl Page {
     }
 }
 
-impl Drop for Page {
-    /// A connection whose visitor does not read would never get as far as the end of the answer.
+impl Drop for AnswerSender {
+    /// Closes the connection after a partial message. If its visitor does not read, it would never reach the end of the answer.
     fn drop(&mut self) {
         if self.is_within_message && !self.parts.is_closed() {
             self.hang_up.notify_one();

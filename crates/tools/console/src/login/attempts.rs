@@ -1,7 +1,7 @@
 //! Slows down the guessing of passwords.
 //!
 //! [`Attempts`] count for a name from one address, so that a visitor locks out neither a user elsewhere nor other names. An
-//! address is unknown behind a proxy, so the attempts for a name also take [`Turns`], wherever they come from.
+//! address is unknown behind a proxy, so the attempts for a name also wait in [`LoginQueues`], wherever they come from.
 use std::collections::{HashMap, VecDeque};
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
@@ -14,9 +14,9 @@ const PERIOD: Duration = Duration::from_secs(60);
 /// Older attempts are forgotten, because refusing all logins would lock everybody out.
 const ATTEMPTS_MAX: usize = 10_000;
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(2);
-/// Attempts for one name that wait for their turn. The last must get it before a proxy gives up, which is after a minute.
+/// Attempts for one name that wait in its queue. The last one must be checked before a proxy gives up, which is after a minute.
 const WAITING_MAX: usize = 16;
-/// Likewise for all names, because each holds a connection.
+/// Attempts that wait for any name. Each of them holds a connection.
 const ALL_WAITING_MAX: usize = 64;
 
 /// Who tries to log in.
@@ -32,7 +32,7 @@ impl Claim {
     }
 }
 
-/// Returns what stands for one machine, which may have 64 bits of an IPv6 address for itself.
+/// Returns the address that identifies a machine. For IPv6, that is the /64 network, which one machine may own.
 pub fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
@@ -68,14 +68,14 @@ impl Attempts {
 
 /// For each name, the earliest time of the next attempt. Attempts wait for the lock in their order.
 #[derive(Default)]
-pub struct Turns(HashMap<String, Arc<Mutex<tokio::time::Instant>>>);
+pub struct LoginQueues(HashMap<String, Arc<Mutex<tokio::time::Instant>>>);
 
 /// The right to check one password. The check counts as a failure, also if its visitor leaves, unless it is excused.
-pub struct Turn(OwnedMutexGuard<tokio::time::Instant>);
+pub struct LoginPermit(OwnedMutexGuard<tokio::time::Instant>);
 
-impl Turns {
-    /// Returns the wait for a turn, or `None` if too many wait already.
-    pub fn queue(&mut self, name: &str) -> Option<impl Future<Output = Turn> + use<>> {
+impl LoginQueues {
+    /// Returns a future that waits for a permit, or `None` if too many attempts wait already.
+    pub fn queue(&mut self, name: &str) -> Option<impl Future<Output = LoginPermit> + use<>> {
         let now = tokio::time::Instant::now();
         self.0.retain(|_, next| Arc::strong_count(next) > 1 || next.try_lock().is_ok_and(|next| *next > now));
         let all_waiting: usize = self.0.values().map(|next| Arc::strong_count(next) - 1).sum();
@@ -87,12 +87,12 @@ impl Turns {
             let mut next = next.lock_owned().await;
             tokio::time::sleep_until(*next).await;
             *next = tokio::time::Instant::now() + PAUSE_AFTER_FAILURE;
-            Turn(next)
+            LoginPermit(next)
         })
     }
 }
 
-impl Turn {
+impl LoginPermit {
     /// Lets the next attempt follow at once, because this one was no wrong guess.
     pub fn excuse(mut self) {
         *self.0 = tokio::time::Instant::now();
@@ -105,13 +105,13 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_a_failure_delays_the_next_attempt_for_its_name() {
-        let (mut turns, start) = (Turns::default(), tokio::time::Instant::now());
-        turns.queue("ann").unwrap().await.excuse();
-        drop(turns.queue("ann").unwrap().await);
-        drop(turns.queue("bob").unwrap().await);
+        let (mut queues, start) = (LoginQueues::default(), tokio::time::Instant::now());
+        queues.queue("ann").unwrap().await.excuse();
+        drop(queues.queue("ann").unwrap().await);
+        drop(queues.queue("bob").unwrap().await);
         assert_eq!(start.elapsed(), Duration::ZERO);
 
-        let waiting = Vec::from_iter(std::iter::from_fn(|| turns.queue("ann")));
+        let waiting = Vec::from_iter(std::iter::from_fn(|| queues.queue("ann")));
         assert_eq!(waiting.len(), WAITING_MAX);
         for turn in waiting {
             drop(turn.await);
@@ -121,10 +121,10 @@ mod tests {
 
     #[tokio::test]
     async fn guesses_for_many_names_leave_room_for_a_login_that_need_not_wait() {
-        let mut turns = Turns::default();
-        let waiting = Vec::from_iter((0..1000).filter_map(|n| turns.queue(&(n % 32).to_string())));
+        let mut queues = LoginQueues::default();
+        let waiting = Vec::from_iter((0..1000).filter_map(|n| queues.queue(&(n % 32).to_string())));
         assert_eq!(waiting.len(), ALL_WAITING_MAX);
-        assert!(turns.queue("ann").is_some());
+        assert!(queues.queue("ann").is_some());
     }
 
     #[test]

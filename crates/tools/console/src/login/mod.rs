@@ -15,7 +15,7 @@ use serde::Deserialize;
 
 pub use self::answer::Answer;
 pub use self::attempts::network;
-use self::attempts::{Attempts, Claim, Turns};
+use self::attempts::{Attempts, Claim, LoginQueues};
 pub use self::visitor::Visitor;
 use crate::api::LoadSample;
 use crate::past::Past;
@@ -23,7 +23,7 @@ use crate::problem::{AUTH_IS_OFF, Problem, Result};
 use crate::source::Cluster;
 
 const SESSIONS_MAX: usize = 256;
-/// A further login ends the session that this user has used least recently.
+/// One more login ends the session that this user has used least recently.
 const SESSIONS_PER_USER_MAX: usize = 8;
 const NAME_BYTES_MAX: usize = 256;
 
@@ -34,13 +34,13 @@ pub struct Credentials {
 }
 
 pub struct Sessions {
-    /// Its client only lends its settings to those of the visitors.
+    /// The client of this cluster is only a template for the clients of the visitors.
     cluster: Cluster,
     past: Rc<Past>,
     load: LoadSample,
     idle_timeout: Duration,
     attempts: RefCell<Attempts>,
-    turns: RefCell<Turns>,
+    queues: RefCell<LoginQueues>,
     /// By the secret in their cookie.
     visitors: RefCell<HashMap<String, Rc<Visitor>>>,
 }
@@ -53,7 +53,7 @@ impl Sessions {
             load: LoadSample::default(),
             idle_timeout,
             attempts: RefCell::default(),
-            turns: RefCell::default(),
+            queues: RefCell::default(),
             visitors: RefCell::default(),
         }
     }
@@ -94,21 +94,24 @@ impl Sessions {
             let problem = "Too many logins with this name have failed.";
             Problem::new(StatusCode::TOO_MANY_REQUESTS, problem, "Wait a minute, and try again.")
         };
+
         if name.is_empty() || name.len() > NAME_BYTES_MAX || password.is_empty() {
             return Err(wrong());
         }
-        let turn = self.turns.borrow_mut().queue(name).ok_or_else(too_many)?;
+        let permit = self.queues.borrow_mut().queue(name).ok_or_else(too_many)?;
         let claim = address.map(|address| Claim::new(address, name));
         if claim.as_ref().is_some_and(|claim| !self.attempts.borrow_mut().begin(claim, Instant::now())) {
             return Err(too_many());
         }
 
-        let turn = turn.await;
+        let permit = permit.await;
         match self.cluster.client.log_in(name, password).await.map_err(Problem::from) {
             Err(problem) if problem.is_rejection() && problem.problem != AUTH_IS_OFF => Err(wrong()),
             result => {
-                turn.excuse();
-                claim.inspect(|claim| self.attempts.borrow_mut().excuse(claim));
+                permit.excuse();
+                if let Some(claim) = &claim {
+                    self.attempts.borrow_mut().excuse(claim);
+                }
                 result
             }
         }

@@ -1,6 +1,6 @@
 //! One session of a shared console.
 //!
-//! Before it delivers new data, it asks the cluster whether the session still holds. Each question costs a Raft entry, so
+//! Before it delivers new data, it asks the cluster whether the session is still valid. Each check costs a Raft entry, so
 //! an answer that only repeats the previous one needs none.
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -15,7 +15,7 @@ use proto::etcdserverpb::AuthStatusRequest;
 use serde_json::{Value, json};
 use tokio::sync::{Mutex, Notify, Semaphore};
 
-use super::answer::{self, Answer, Page};
+use super::answer::{self, Answer, AnswerSender};
 use crate::api::{Api, LoadSample, Messages, Reply};
 use crate::past::Past;
 use crate::problem::{AUTH_IS_OFF, Problem, Result};
@@ -52,8 +52,8 @@ pub struct Visitor {
     is_root: Cell<bool>,
     /// When the last completed check began.
     checked: Cell<Option<Instant>>,
-    /// Streams take turns to wait for a check, so that they share it.
-    stream_turn: Mutex<()>,
+    /// One stream at a time waits for a check, so that the others can share it.
+    stream_check: Mutex<()>,
     /// The hashes of recent polls, each with the hash of its last answer.
     polls: RefCell<HashMap<u64, u64>>,
 }
@@ -96,7 +96,7 @@ impl Visitor {
             accepted: Mutex::new(Accepted { time: Instant::now(), revision: None }),
             is_root: Cell::new(false),
             checked: Cell::new(None),
-            stream_turn: Mutex::default(),
+            stream_check: Mutex::default(),
             polls: RefCell::default(),
         }
     }
@@ -105,7 +105,7 @@ impl Visitor {
         self.last_use.get()
     }
 
-    /// Notes that the person was at the page `idle` ago. A page that only refreshes itself does not keep its session.
+    /// Records that the person was at the page `idle` ago. A page that only refreshes itself does not keep its session.
     pub fn note_use(&self, idle: Duration) {
         let time = Instant::now().checked_sub(idle);
         self.last_use.set(time.map_or(self.last_use(), |time| time.max(self.last_use())));
@@ -127,7 +127,7 @@ impl Visitor {
             }
         };
         tokio::select! {
-            // Work that ends the session knows the better reason.
+            // If the work itself ends the session, its error is the more specific one.
             biased;
             result = work => result,
             () = ending => Err(ended()),
@@ -149,13 +149,15 @@ impl Visitor {
                 "Close other tabs, and try again.",
             ));
         };
+
         let (running, reply) = self
             .within_session(async {
                 let running = Arc::clone(&self.budget.running_calls).acquire_owned().await;
                 Ok((running, self.reply(name, &body.await?).await?))
             })
             .await?;
-        let (visitor, permits) = (Rc::clone(self), (waiting, running));
+        let visitor = Rc::clone(self);
+        let permits = (waiting, running);
         match reply {
             Reply::Single(message) => {
                 let text = blocking(move || Ok(message.to_string())).await?;
@@ -173,7 +175,8 @@ impl Visitor {
             Reply::Stream(messages) => {
                 // The messages of other streams are small.
                 let permits = (name == "export").then_some(permits);
-                let ((page, answer), is_live) = (answer::open(None, hang_up), LIVE_STREAMS.contains(&name));
+                let (page, answer) = answer::open(None, hang_up);
+                let is_live = LIVE_STREAMS.contains(&name);
                 tokio::task::spawn_local(async move {
                     visitor.forward(messages, is_live, page).await;
                     drop(permits);
@@ -200,7 +203,8 @@ impl Visitor {
         };
 
         let hasher = self.polls.borrow().hasher().clone();
-        let (poll, answer) = (hasher.hash_one((name, body)), hasher.hash_one(text));
+        let poll = hasher.hash_one((name, body));
+        let answer = hasher.hash_one(text);
         if self.polls.borrow().get(&poll) != Some(&answer) {
             // The page loads what has changed with another call, whose check then also serves the next poll.
             if !self.was_checked_within(2 * CHECK_INTERVAL) {
@@ -216,7 +220,7 @@ impl Visitor {
     }
 
     /// Passes the messages of a stream on until the session ends.
-    async fn forward(self: Rc<Visitor>, mut messages: Messages, is_live: bool, mut page: Page) {
+    async fn forward(self: Rc<Visitor>, mut messages: Messages, is_live: bool, mut page: AnswerSender) {
         let result = self.within_session(self.pass_on(&mut messages, is_live, &mut page)).await;
         drop((self, messages));
         if let Err(problem) = result
@@ -226,7 +230,7 @@ impl Visitor {
         }
     }
 
-    async fn pass_on(&self, messages: &mut Messages, is_live: bool, page: &mut Page) -> Result<()> {
+    async fn pass_on(&self, messages: &mut Messages, is_live: bool, page: &mut AnswerSender) -> Result<()> {
         let mut previous = None;
         loop {
             let next = tokio::select! {
@@ -241,9 +245,9 @@ impl Visitor {
                 if is_problem || !self.was_checked_within(CHECK_INTERVAL) {
                     self.check_stream().await?;
                 }
-            } else if previous.as_ref().is_some_and(|previous| *previous != news(&batch[0])) {
+            } else if previous.as_ref().is_some_and(|previous| *previous != content_of(&batch[0])) {
                 let arrived = Instant::now();
-                let _turn = self.stream_turn.lock().await;
+                let _guard = self.stream_check.lock().await;
                 // The check of another stream covers what had arrived before it.
                 if let Some(checked) = self.checked.get().filter(|checked| *checked < arrived) {
                     tokio::time::sleep_until((checked + CHECK_INTERVAL).into()).await;
@@ -252,7 +256,7 @@ impl Visitor {
                 }
             }
             for message in batch {
-                previous = is_live.then(|| news(&message));
+                previous = is_live.then(|| content_of(&message));
                 if page.send(&format!("{message}\n"), UNREAD_TIMEOUT).await.is_none() {
                     return Ok(());
                 }
@@ -279,12 +283,13 @@ impl Visitor {
         result.map_err(|problem| if problem.is_timeout() { Problem { advice, ..problem } } else { problem })
     }
 
-    /// Fails unless authentication is on, and the password still holds. Go etcd can keep a token valid after either has
+    /// Fails unless authentication is on, and the password is still valid. Go etcd can keep a token valid after either has
     /// changed.
     async fn ask_cluster(&self) -> Result<()> {
         if self.has_ended() {
             return Err(ended());
         }
+
         let revision =
             match self.cluster.client.auth_status(AuthStatusRequest {}).await.map_err(Problem::from) {
                 Ok(status) if status.enabled => Some(status.auth_revision),
@@ -308,8 +313,9 @@ impl Visitor {
         }
         self.try_password().await?;
         let is_root = self.cluster.is_trusted().await.map_err(|problem| self.end_if_rejected(problem))?;
-        // Its previews and streams may hold data of the backup.
-        if self.is_root.replace(is_root) && !is_root {
+        let was_root = self.is_root.replace(is_root);
+        // The previews and streams of a former root may hold data of the backup.
+        if was_root && !is_root {
             self.end();
             return Err(Problem::needs_login("The user has lost the role root."));
         }
@@ -335,7 +341,7 @@ fn ended() -> Problem {
 }
 
 /// Returns a message of a live stream without the time and the revision, which change for other reasons.
-fn news(message: &Value) -> Value {
+fn content_of(message: &Value) -> Value {
     let mut message = message.clone();
     if let Some(fields) = message.as_object_mut() {
         fields.retain(|name, _| name != "seconds" && name != "revision");

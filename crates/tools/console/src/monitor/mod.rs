@@ -69,13 +69,15 @@ impl Monitor {
         let is_recent = |asked: &Option<Instant>| asked.is_some_and(|time| time.elapsed() < HISTORY);
         let mut observer = Observer::new(cluster);
         while self.asked.subscribe().wait_for(is_recent).await.is_ok() {
-            let (sample, report) = (observer.sample().await, observer.diagnose().await);
+            let sample = observer.sample().await;
+            let report = observer.diagnose().await;
             self.state.send_replace(Some(State {
                 sample,
                 report,
                 is_report_stale: false,
                 points: VecDeque::new(),
             }));
+
             while is_recent(&self.asked.borrow()) {
                 tokio::time::sleep(SAMPLE_INTERVAL).await;
                 let sample = observer.sample().await;
@@ -124,9 +126,13 @@ impl State {
 
 impl Load {
     fn between(before: &MemberSample, now: &MemberSample, probe: Option<f64>) -> Option<Load> {
-        let (old, new) = (before.metrics.as_ref().ok()?, now.metrics.as_ref().ok()?);
+        let old = before.metrics.as_ref().ok()?;
+        let new = now.metrics.as_ref().ok()?;
         let p99 = |name: &str| new.histogram(name).since(&old.histogram(name)).quantile(0.99);
-        let (mut reads, mut writes, mut others) = (0.0, 0.0, 0.0);
+
+        let mut reads = 0.0;
+        let mut writes = 0.0;
+        let mut others = 0.0;
         for method in load::methods(old, new, (now.time - before.time).as_secs_f64()) {
             match method.name.as_str() {
                 name if READS.contains(&name) => reads += method.rate,
@@ -134,6 +140,7 @@ impl Load {
                 _ => others += method.rate,
             }
         }
+
         Some(Load {
             id: format!("{:x}", now.id),
             reads,

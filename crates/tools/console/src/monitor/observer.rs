@@ -35,7 +35,8 @@ impl Observer {
             && is_unavailable(&error)
         {
             let sampler = Sampler::new(self.client.without_user(), self.options.metrics_urls.clone(), false);
-            return self.anonymous.insert((reason(&error), sampler)).1.sample().await;
+            let (_, sampler) = self.anonymous.insert((reason(&error), sampler));
+            return sampler.sample().await;
         }
         sample
     }

@@ -62,7 +62,9 @@ impl Cluster {
     }
 
     pub(super) async fn deletions(&self, key: &Bytes, current: i64) -> Result<Vec<i64>> {
-        let (key, filters, mut revisions) = (key.clone(), vec![FilterType::Noput.into()], Vec::new());
+        let key = key.clone();
+        let filters = vec![FilterType::Noput.into()];
+        let mut revisions = Vec::new();
         let request = WatchCreateRequest { key, start_revision: 1, filters, ..WatchCreateRequest::default() };
         bulk::revert::history::replay(&self.client, request, current, |kv, _| {
             revisions.push(kv.mod_revision)
@@ -103,12 +105,14 @@ impl Cluster {
             }
             (Err(problem), _) => return Err(problem),
         };
+
         let is_enabled = is_partial || client.auth_status(AuthStatusRequest {}).await?.enabled;
         let mut access = Access { is_enabled, is_partial, ..Access::default() };
         for name in users {
             let user = client.user_get(AuthUserGetRequest { name: name.clone() }).await?;
             access.users.push((name, user.roles));
         }
+
         let roles: Vec<String> = match is_partial {
             true => access.users.iter().flat_map(|(_, roles)| roles.clone()).collect(),
             false => client.role_list(AuthRoleListRequest {}).await?.roles,

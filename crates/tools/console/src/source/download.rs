@@ -23,7 +23,8 @@ impl Cluster {
         let mut file = tempfile::tempfile().map_err(not_stored)?;
         let space = rustix::fs::fstatvfs(&file).map_err(not_stored)?;
         let mut incoming = self.client.snapshot().await?;
-        let (mut received, mut batch) = (0_u64, Vec::new());
+        let mut received = 0_u64;
+        let mut batch = Vec::new();
         while let Some(piece) =
             timeout(SILENCE_MAX, incoming.next()).await.map_err(|_| client::Error::Deadline)??
         {
@@ -40,6 +41,7 @@ impl Cluster {
                 report(received, total);
             }
         }
+
         blocking(move || {
             file.write_all(&batch).map_err(not_stored)?;
             Ok(ReadTx::open(&OsDisk, Path::new(&format!("/dev/fd/{}", file.as_raw_fd())))?)

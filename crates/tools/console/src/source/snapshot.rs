@@ -96,6 +96,7 @@ fn leases(tx: &ReadTx) -> Result<BTreeMap<i64, LeaseTimeToLiveResponse>> {
         let ttl = if remaining_ttl > 0 { remaining_ttl } else { granted_ttl };
         Ok((id, LeaseTimeToLiveResponse { header: None, id, ttl, granted_ttl, keys: Vec::new() }))
     })?);
+
     // Records are in the order of their revisions, and tombstones have no lease.
     let mut attached: BTreeMap<Bytes, i64> = BTreeMap::new();
     tx.scan(Bucket::Key, &[], None, |scanned| -> Result<()> {
@@ -106,6 +107,7 @@ fn leases(tx: &ReadTx) -> Result<BTreeMap<i64, LeaseTimeToLiveResponse>> {
         };
         Ok(())
     })?;
+
     for (key, id) in attached {
         leases.entry(id).and_modify(|lease| lease.keys.push(key));
     }

@@ -47,12 +47,14 @@ impl Guard {
         {
             return Err(Problem::new(StatusCode::FORBIDDEN, "The request comes from another site.", ADVICE));
         }
+
         let query = request.uri.query().unwrap_or_default().as_bytes();
         let has_token = has_value(query, b'&', &self.token)
             || headers(request, AUTHORIZATION)
                 .any(|value| value.ct_eq(format!("Bearer {}", self.token).as_bytes()).into());
         let has_cookie = headers(request, COOKIE).any(|list| has_value(list, b';', &self.cookie));
         let path = request.uri.path();
+
         match path.strip_prefix("/api/") {
             Some(name) if has_token => Ok(Permit::Call(name)),
             None if has_value(query, b'&', &self.ticket) && !self.is_ticket_used.replace(true) => {

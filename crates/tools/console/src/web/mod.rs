@@ -35,7 +35,7 @@ use crate::source::{Cluster, Source};
 
 /// Further connections are closed at once.
 const CONNECTIONS_MAX: usize = 512;
-/// Likewise for one machine, unless that is the proxy.
+/// The same limit for one machine, unless that machine is the proxy.
 const CONNECTIONS_PER_MACHINE_MAX: usize = 128;
 const BODY_BYTES_MAX: usize = 16 << 20;
 /// Time to send the head of a request, and again for its body.
@@ -112,13 +112,15 @@ async fn accept(listener: &TcpListener, site: Site) -> Infallible {
             tokio::time::sleep(PAUSE_AFTER_ACCEPT_ERROR).await;
             continue;
         };
+
         while connections.try_join_next().is_some() {}
         // Each connection holds a clone of the entry of its machine.
         counts.retain(|_, count| Rc::strong_count(count) > 1);
         let count = counts.entry(login::network(peer.ip())).or_default();
         let has_room = is_behind_proxy || Rc::strong_count(count) <= CONNECTIONS_PER_MACHINE_MAX;
         if has_room && connections.len() < CONNECTIONS_MAX {
-            let (site, count) = (site.clone(), Rc::clone(count));
+            let site = site.clone();
+            let count = Rc::clone(count);
             connections.spawn_local(async move {
                 site.open(socket, peer.ip()).await;
                 drop(count);
@@ -163,10 +165,11 @@ impl Site {
                 result.unwrap_or_else(|problem| response::problem(&problem, head.method == Method::POST)),
             )
         });
+
         let mut builder = http1::Builder::new();
         builder.timer(TokioTimer::new()).header_read_timeout(REQUEST_TIMEOUT);
         tokio::select! {
-            // An error is no news, because browsers abort connections whenever the user leaves a view.
+            // Errors are ignored, because browsers abort connections whenever the user leaves a view.
             _ = builder.serve_connection(TokioIo::new(stream), service) => {}
             () = hang_up.notified() => {}
         }

@@ -106,7 +106,9 @@ impl Shared {
 
     /// Ends the `former` session, and sets the cookie. An empty `secret` removes it.
     fn replace_session(&self, head: &Parts, former: Option<Rc<Visitor>>, secret: &str) -> Result<Response> {
-        former.inspect(|visitor| visitor.end());
+        if let Some(visitor) = former {
+            visitor.end();
+        }
         self.sessions.forget_ended();
         let secure = if self.is_secure() { "; Secure" } else { "" };
         let expiry = if secret.is_empty() { "; Max-Age=0" } else { "" };
@@ -134,7 +136,7 @@ fn text(head: &Parts, name: HeaderName) -> Option<&str> {
     str::from_utf8(headers(head, name).last()?).ok()
 }
 
-/// Browsers say where a request comes from. Their own verdict also holds behind a proxy that changes `Host`.
+/// Browsers report in `Sec-Fetch-Site` where a request comes from. That header is also right behind a proxy that changes `Host`.
 fn is_same_origin(head: &Parts, is_secure: bool) -> bool {
     if let Some(site) = text(head, HeaderName::from_static("sec-fetch-site")) {
         return site == "same-origin";
