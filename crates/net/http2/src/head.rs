@@ -2,6 +2,7 @@
 //! header block.
 
 use std::any::Any;
+use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -25,7 +26,7 @@ const HEAD_OVERHEAD_BYTES: usize = 2048;
 const FIELD_OVERHEAD_BYTES: usize = 32;
 
 /// Head of a request.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Head {
     /// `:method`.
     pub method: Method,
@@ -39,6 +40,18 @@ pub struct Head {
     pub(crate) content_length: Option<u64>,
     /// Data that the server derives from the head, shared by all requests with this head.
     pub extension: OnceLock<Arc<dyn Any + Send + Sync>>,
+}
+
+/// Omits the values of the fields, which include auth tokens.
+impl fmt::Debug for Head {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Head")
+            .field("method", &self.method)
+            .field("path", &self.path)
+            .field("authority", &self.authority)
+            .field("field_names", &Vec::from_iter(self.fields.keys()))
+            .finish_non_exhaustive()
+    }
 }
 
 impl Head {
