@@ -81,9 +81,10 @@ impl Pool {
 
     /// Discards the work that has not begun, and waits up to `timeout` for the rest.
     pub fn drain(&self, timeout: Duration) {
-        // What the work owns is dropped without the lock.
+        // The jobs are dropped outside the lock.
         let discarded = std::mem::take(&mut self.shared.state.lock().queue);
         drop(discarded);
+
         let mut state = self.shared.state.lock();
         self.shared.job_ended.wait_while_for(
             &mut state,
@@ -114,8 +115,10 @@ impl Pool {
         if state.is_closed {
             return;
         }
+
         let needs_thread = state.threads < (*THREADS_MAX).min(state.busy_threads + state.queue.len() + 1);
-        if needs_thread && self.start_thread(&mut state).is_err() && state.threads == 0 {
+        let has_failed_to_start = needs_thread && self.start_thread(&mut state).is_err();
+        if has_failed_to_start && state.threads == 0 {
             drop(state);
             job();
         } else {
@@ -125,7 +128,8 @@ impl Pool {
     }
 
     fn start_thread(&self, state: &mut State) -> io::Result<()> {
-        let (shared, on_start) = (self.shared.clone(), self.on_start);
+        let shared = self.shared.clone();
+        let on_start = self.on_start;
         spawn(self.name, move || {
             on_start();
             shared.serve();
@@ -170,11 +174,12 @@ pub fn run_alone<T: Send + 'static>(
 ) -> io::Result<oneshot::Receiver<T>> {
     let (sender, result) = oneshot::channel();
     let shared = LOCAL.with(|pool| pool.shared.clone());
-    let (mut state, of_thread) = (shared.state.lock(), shared.clone());
+    let mut state = shared.state.lock();
+    let for_thread = shared.clone();
     spawn(name, move || {
         drop(catch_unwind(AssertUnwindSafe(|| sender.send(work()))));
-        of_thread.state.lock().lone_threads -= 1;
-        of_thread.job_ended.notify_all();
+        for_thread.state.lock().lone_threads -= 1;
+        for_thread.job_ended.notify_all();
     })?;
     state.lone_threads += 1;
     Ok(result)

@@ -23,6 +23,7 @@ fn limit_in_hierarchy(mounts: &Path, line: &str) -> Option<i64> {
         }
         _ => return None,
     };
+
     // A container may see its group's path on the host, while that group is mounted as the root. The last ancestor is
     // the root, so both views are covered.
     let dirs = Path::new(group.trim_start_matches('/')).ancestors().map(|group| mount.join(group));

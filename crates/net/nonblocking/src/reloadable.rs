@@ -113,8 +113,10 @@ impl<T: Clone + Send + 'static, E: From<String> + Send + 'static> Reloadable<T, 
         if let Some(known) = loaded.as_ref().filter(|known| known.is_settled && known.stamps == stamps) {
             return Ok(known.clone());
         }
+
         let is_old = |stamp: &Stamp| stamp.modified.elapsed().is_ok_and(|age| age > STAMP_RESOLUTION);
         let is_settled = stamps.iter().flatten().all(is_old);
+
         // Errors are not cached: a PKCS #11 token can become available again without a change of the files.
         let value = (self.load)()?;
         let may_be_partial = stamps.iter().flatten().any(|stamp| stamp.size == 0) || self.stamps() != stamps;

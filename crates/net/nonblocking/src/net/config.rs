@@ -9,6 +9,7 @@ use super::literal;
 
 const DNS_PORT: u16 = 53;
 const SERVERS_MAX: usize = 3;
+const NDOTS_MAX: u16 = 15;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Source {
@@ -32,7 +33,7 @@ pub struct Config {
     /// How often each server is asked.
     pub attempts: usize,
     pub(super) uses_tcp: bool,
-    /// Whether the query for IPv6 addresses waits for that for IPv4 addresses.
+    /// Whether the query for IPv6 addresses is only sent after the query for IPv4 addresses has ended.
     pub(super) is_sequential: bool,
 }
 
@@ -59,6 +60,7 @@ impl Config {
             uses_tcp: false,
             is_sequential: false,
         };
+
         for line in resolv_conf.lines() {
             let mut words = line.split(['#', ';']).next().unwrap_or_default().split_whitespace();
             match words.next() {
@@ -70,6 +72,7 @@ impl Config {
                 _ => {}
             }
         }
+
         config.servers.truncate(SERVERS_MAX);
         if config.servers.is_empty() {
             config.servers =
@@ -85,7 +88,7 @@ impl Config {
         let (name, value) = option.split_once(':').unwrap_or((option, ""));
         let number: u16 = value.parse().unwrap_or(0);
         match name {
-            "ndots" => self.ndots = number.min(15).into(),
+            "ndots" => self.ndots = number.min(NDOTS_MAX).into(),
             "timeout" => self.timeout = Duration::from_secs(number.max(1).into()),
             "attempts" => self.attempts = number.max(1).into(),
             "use-vc" | "usevc" | "tcp" => self.uses_tcp = true,
@@ -100,8 +103,10 @@ impl Config {
         let search = self.search.iter().filter(|_| !name.is_fqdn());
         let mut names: Vec<Name> =
             search.filter_map(|domain| name.clone().append_domain(domain).ok()).collect();
+
         name.set_fqdn(true);
-        names.insert(if text.matches('.').count() >= self.ndots { 0 } else { names.len() }, name);
+        let has_enough_dots = text.matches('.').count() >= self.ndots;
+        names.insert(if has_enough_dots { 0 } else { names.len() }, name);
         names
     }
 }
@@ -113,6 +118,7 @@ fn sources(nsswitch_conf: &str) -> Vec<Source> {
     // Actions are in brackets.
     let words: Vec<&str> = line.split(['[', ']']).step_by(2).flat_map(str::split_whitespace).collect();
     let is_known = |word: &&str| matches!(*word, "files" | "dns");
+
     let mut sources = Vec::new();
     for word in words.iter().filter(|word| is_known(word) || !words.contains(&"dns")) {
         let source = if *word == "files" { Source::Files } else { Source::Dns };
@@ -120,9 +126,9 @@ fn sources(nsswitch_conf: &str) -> Vec<Source> {
             sources.push(source);
         }
     }
-    if cfg!(target_vendor = "apple")
-        || cfg!(target_env = "gnu") && crate::linkage::is_dynamic() && !words.iter().all(is_known)
-    {
+
+    let can_load_modules = || cfg!(target_env = "gnu") && crate::linkage::is_dynamic();
+    if cfg!(target_vendor = "apple") || (can_load_modules() && !words.iter().all(is_known)) {
         sources.push(Source::System);
     }
     sources

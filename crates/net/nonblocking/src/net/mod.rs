@@ -72,11 +72,12 @@ pub fn race<F: Future>(attempts: Vec<F>) -> impl Stream<Item = F::Output> {
     })
 }
 
-/// Orders addresses by the main rules of RFC 6724, but gives the second place to the other family.
+/// Orders addresses by the main rules of RFC 6724, but moves the first address of the other family to the second place.
 fn sort(addresses: &mut [SocketAddr]) {
     if addresses.len() < 2 || addresses[0].ip().is_unspecified() {
         return;
     }
+
     let rank = |address: SocketAddr| match address.ip() {
         IpAddr::V6(ip) if ip.is_loopback() => 0,
         IpAddr::V6(ip) if ip.is_unique_local() || ip.is_unicast_link_local() => 3,
@@ -90,6 +91,7 @@ fn sort(addresses: &mut [SocketAddr]) {
             socket.and_then(|socket| socket.connect(address).and_then(|()| socket.local_addr())).ok();
         (source.is_none(), source.map(rank) != Some(rank(address)), rank(address))
     });
+
     if let Some(other) = addresses.iter().position(|address| address.is_ipv4() != addresses[0].is_ipv4()) {
         addresses[1..=other].rotate_right(1);
     }
@@ -157,6 +159,7 @@ pub fn lookup_blocking(address: &str) -> io::Result<Vec<SocketAddr>> {
     if let Some(addresses) = without_lookup(&host, port) {
         return Ok(addresses);
     }
+
     let run =
         || tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(lookup(address));
     std::thread::scope(|scope| {
@@ -166,8 +169,8 @@ pub fn lookup_blocking(address: &str) -> io::Result<Vec<SocketAddr>> {
 }
 
 fn without_lookup(host: &str, port: u16) -> Option<Vec<SocketAddr>> {
-    let (ipv4, ipv6): (SocketAddr, SocketAddr) =
-        ((Ipv4Addr::UNSPECIFIED, port).into(), (Ipv6Addr::UNSPECIFIED, port).into());
+    let ipv4 = SocketAddr::from((Ipv4Addr::UNSPECIFIED, port));
+    let ipv6 = SocketAddr::from((Ipv6Addr::UNSPECIFIED, port));
     let given = if host.is_empty() { ipv4 } else { literal::parse(host, port)? };
     Some(match given.ip().is_unspecified() {
         true => vec![given, if given.is_ipv4() { ipv6 } else { ipv4 }],

@@ -30,19 +30,22 @@ const TRUNCATED: u8 = 0b10;
 pub(super) async fn ask(config: &Config, question: Query, found: &Notify) -> Result<Vec<RData>, String> {
     let mut failure = String::new();
     for _ in 0..config.attempts {
-        let (mut servers, mut running, mut is_denied) =
-            (config.servers.iter().enumerate(), JoinSet::new(), false);
+        let mut servers = config.servers.iter().enumerate();
+        let mut running = JoinSet::new();
+        let mut is_denied = false;
         loop {
             if !is_denied && let Some((at, server)) = servers.next() {
                 let response =
                     timeout(config.timeout, ask_server(*server, question.clone(), config.uses_tcp));
                 running.spawn(async move { (at, response.await) });
             }
+
             let ended = tokio::select! {
                 ended = running.join_next() => ended,
                 () = sleep(NEXT_SERVER_DELAY) => continue,
                 () = found.notified(), if is_denied => None,
             };
+
             match ended.transpose().map_err(|error| error.to_string())? {
                 Some((_, Ok(Ok(records)))) if !records.is_empty() => {
                     found.notify_one();
@@ -63,14 +66,18 @@ pub(super) async fn ask(config: &Config, question: Query, found: &Notify) -> Res
 
 async fn ask_server(server: SocketAddr, question: Query, uses_tcp: bool) -> io::Result<Vec<RData>> {
     // The id is random.
-    let (mut query, mut edns, kind) = (Message::query(), Edns::new(), question.query_type());
+    let mut query = Message::query();
+    let mut edns = Edns::new();
+    let kind = question.query_type();
     edns.set_max_payload(UDP_BYTES_MAX);
     query.add_query(question).set_edns(edns).metadata.recursion_desired = true;
+
     let response = if !uses_tcp && let Some(response) = over_udp(server, &query).await? {
         response
     } else {
         over_tcp(server, &query).await?
     };
+
     let header = response.metadata;
     // A server that neither has the zone nor asks others says nothing about the name.
     let is_lame = !header.authoritative && !header.recursion_available && response.answers.is_empty();
@@ -87,15 +94,17 @@ async fn ask_server(server: SocketAddr, question: Query, uses_tcp: bool) -> io::
 
 /// Returns `None` if the response is truncated. Ignores other datagrams, which may be forged.
 async fn over_udp(server: SocketAddr, query: &Message) -> io::Result<Option<Message>> {
-    let (socket, sent) =
-        (UdpSocket::bind(wildcard_for(server)).await?, query.to_vec().map_err(io::Error::other)?);
+    let socket = UdpSocket::bind(wildcard_for(server)).await?;
+    let sent = query.to_vec().map_err(io::Error::other)?;
     socket.connect(server).await?;
     socket.send(&sent).await?;
+
     let mut buffer = vec![0; usize::from(UDP_BYTES_MAX) + 1];
     loop {
         let length = socket.recv(&mut buffer).await?;
         // A truncated message may end within a record, so only its id is compared.
-        if length > 2 && buffer[..2] == sent[..2] && (buffer[2] & TRUNCATED != 0 || length == buffer.len()) {
+        let has_same_id = length > 2 && buffer[..2] == sent[..2];
+        if has_same_id && (buffer[2] & TRUNCATED != 0 || length == buffer.len()) {
             return Ok(None);
         }
         if let Some(response) = decode_response(&buffer[..length], query) {
@@ -105,9 +114,11 @@ async fn over_udp(server: SocketAddr, query: &Message) -> io::Result<Option<Mess
 }
 
 async fn over_tcp(server: SocketAddr, query: &Message) -> io::Result<Message> {
-    let (mut socket, sent) = (TcpStream::connect(server).await?, query.to_vec().map_err(io::Error::other)?);
+    let mut socket = TcpStream::connect(server).await?;
+    let sent = query.to_vec().map_err(io::Error::other)?;
     let length = u16::try_from(sent.len()).map_err(io::Error::other)?;
     socket.write_all(&[&length.to_be_bytes()[..], &sent].concat()).await?;
+
     let mut buffer = vec![0; socket.read_u16().await?.into()];
     socket.read_exact(&mut buffer).await?;
     decode_response(&buffer, query).ok_or_else(|| io::Error::other("invalid DNS response"))

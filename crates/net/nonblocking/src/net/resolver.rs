@@ -49,6 +49,7 @@ impl Resolver {
         if let Some(address) = literal::parse(host, port) {
             return Ok(vec![address]);
         }
+
         let mut failure = NO_SUCH_HOST.to_owned();
         for source in &self.0.sources {
             let mut found = match source {
@@ -122,7 +123,8 @@ impl Resolver {
     async fn ask_both_families(&self, name: Name) -> Result<Vec<RData>, String> {
         let found = Notify::new();
         let ask = |kind| query::ask(&self.0, Query::query(name.clone(), kind), &found);
-        let (ipv4, ipv6) = (ask(RecordType::A), ask(RecordType::AAAA));
+        let ipv4 = ask(RecordType::A);
+        let ipv6 = ask(RecordType::AAAA);
         let results = if self.0.is_sequential { (ipv4.await, ipv6.await) } else { tokio::join!(ipv4, ipv6) };
         match results {
             (Ok(ipv4), Ok(ipv6)) => Ok([ipv4, ipv6].concat()),
@@ -137,10 +139,10 @@ impl Resolver {
 }
 
 async fn ask_system(host: String) -> Option<Vec<SocketAddr>> {
-    crate::task::run(ask_system_in_turn(host)).await?
+    crate::task::run(ask_system_with_permit(host)).await?
 }
 
-async fn ask_system_in_turn(host: String) -> Option<Vec<SocketAddr>> {
+async fn ask_system_with_permit(host: String) -> Option<Vec<SocketAddr>> {
     let permit = SYSTEM_LOOKUPS.acquire().await;
     let lookup = crate::blocking::run_alone("lookup", move || {
         let _permit = permit;
