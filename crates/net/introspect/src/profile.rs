@@ -69,6 +69,7 @@ async fn profile(query: &str, input_end: InputEnd) -> Response<Body> {
     if seconds > SECONDS_MAX {
         return error(StatusCode::BAD_REQUEST, &format!("seconds must be at most {SECONDS_MAX}"));
     }
+
     match record_on_thread(Duration::from_secs(seconds.unsigned_abs()), input_end).await {
         Ok(profile) => {
             let mut response = typed_response(StatusCode::OK, "application/octet-stream", profile);
@@ -96,15 +97,19 @@ async fn record_on_thread(duration: Duration, input_end: InputEnd) -> Result<Vec
     let only_profile = RECORDING.try_lock().map_err(|_| IN_USE)?;
     let (_waiting, abandoned) = mpsc::channel();
     let (sender, result) = oneshot::channel();
+
     let run = move || {
         let report = record(duration, &abandoned).transpose();
         let profile = report.map(|report| report.map(|report| gzip::compress(&encode(&report))));
         // The parsed debug information is larger than all other memory of a small member.
         backtrace::clear_symbol_cache();
         drop(only_profile);
-        // The client may have left.
-        let _ = profile.map(|profile| sender.send(profile));
+        if let Some(profile) = profile {
+            // The client may have left.
+            let _ = sender.send(profile);
+        }
     };
+
     let thread = std::thread::Builder::new().name("profiler".into()).stack_size(STACK_BYTES);
     thread.spawn(run).map_err(|error| error.to_string())?;
     tokio::select! {
@@ -158,11 +163,14 @@ fn describe(error: pprof::Error) -> String {
 /// same functions, regardless of their lines.
 fn encode(report: &Report) -> Vec<u8> {
     let mut strings = Strings::default();
+    // The format requires the empty string at index 0.
     strings.index("");
     let period = 1_000_000_000 / i64::from(FREQUENCY);
     let mut value_type = |kind, unit| ValueType { kind: strings.index(kind), unit: strings.index(unit) };
-    let (count, cpu) = (value_type("samples", "count"), value_type("cpu", "nanoseconds"));
+    let count = value_type("samples", "count");
+    let cpu = value_type("cpu", "nanoseconds");
     let nanos = |duration: Duration| i64::try_from(duration.as_nanos()).unwrap_or(0);
+
     let mut profile = Profile {
         sample_type: vec![count, cpu],
         mapping: vec![Mapping { id: 1, filename: strings.index("etcd"), has_functions: true }],
@@ -172,11 +180,13 @@ fn encode(report: &Report) -> Vec<u8> {
         period,
         ..Profile::default()
     };
+
     let mut ids = HashMap::new();
     for (stack, &count) in &report.data {
         let locations = stack.frames.iter().flatten().map(|symbol| {
             let file = symbol.filename.as_ref().map(|file| file.to_string_lossy()).unwrap_or_default();
-            let (name, filename) = (strings.index(&qualified(symbol.name(), &file)), strings.index(&file));
+            let name = strings.index(&qualified(symbol.name(), &file));
+            let filename = strings.index(&file);
             *ids.entry((name, filename)).or_insert_with(|| {
                 let id = profile.function.len() as u64 + 1;
                 profile.function.push(Function { id, name, filename });
@@ -184,10 +194,12 @@ fn encode(report: &Report) -> Vec<u8> {
                 id
             })
         });
+
         let location_id = locations.collect();
         let label = vec![Label { key: strings.index("thread"), text: strings.index(&stack.thread_name) }];
         profile.sample.push(Sample { location_id, value: vec![count as i64, count as i64 * period], label });
     }
+
     profile.string_table = strings.table;
     profile.encode_to_vec()
 }

@@ -61,8 +61,11 @@ struct Stat {
 fn stat() -> Option<Stat> {
     let text = fs::read_to_string("/proc/self/stat").ok()?;
     // The name in parentheses may contain spaces and parentheses. The third field follows after the last parenthesis.
+    let after_name = text.rsplit_once(')')?.1;
     let fields: Vec<f64> =
-        text.rsplit_once(')')?.1.split_whitespace().skip(1).map(|f| f.parse().unwrap_or(0.0)).collect();
+        after_name.split_whitespace().skip(1).map(|field| field.parse().unwrap_or(0.0)).collect();
+
+    // The numbers are those of proc(5). `fields` begins with the fourth.
     let field = |number: usize| fields.get(number - 4).copied();
     Some(Stat {
         user_ticks: field(14)?,
@@ -92,7 +95,8 @@ fn limit(text: &str, row: &str) -> Option<f64> {
 /// Returns the received and the sent bytes from the two lines that begin with `IpExt:`.
 fn parse_network_bytes(text: &str) -> Option<(u64, u64)> {
     let mut lines = text.lines().filter_map(|l| l.strip_prefix("IpExt:"));
-    let (names, values) = (lines.next()?, lines.next()?);
+    let names = lines.next()?;
+    let values = lines.next()?;
     let value = |name: &str| {
         let at = names.split_whitespace().position(|n| n == name)?;
         values.split_whitespace().nth(at)?.parse().ok()
