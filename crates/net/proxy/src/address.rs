@@ -39,11 +39,13 @@ pub async fn check_no_loop(endpoint: &str, listen_address: &str) -> Result<(), S
 }
 
 fn reaches(address: SocketAddr, listener: SocketAddr) -> bool {
-    let (ip, own) = (address.ip().to_canonical(), listener.ip());
+    let ip = address.ip().to_canonical();
+    let own = listener.ip();
     // Only addresses of this machine can be bound.
     let is_local = || std::net::UdpSocket::bind((ip, 0)).is_ok();
-    address.port() == listener.port()
-        && (ip == own || ip.is_unspecified() && own.is_loopback() || own.is_unspecified() && is_local())
+    let is_own_ip =
+        || ip == own || (ip.is_unspecified() && own.is_loopback()) || (own.is_unspecified() && is_local());
+    address.port() == listener.port() && is_own_ip()
 }
 
 #[cfg(test)]

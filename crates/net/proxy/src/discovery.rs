@@ -31,6 +31,7 @@ pub async fn targets(flags: &Flags) -> Result<Vec<Target>, String> {
         }
         _ => lookup(domain, flags.text("discovery-srv-name")).await?,
     };
+
     if verified_domain(flags).is_some() {
         targets.retain(|target| target.endpoint.starts_with("https://"));
         if targets.is_empty() {
@@ -44,7 +45,8 @@ pub async fn targets(flags: &Flags) -> Result<Vec<Target>, String> {
 
 async fn lookup(domain: &str, name: &str) -> Result<Vec<Target>, String> {
     let resolver = nonblocking::net::Resolver::of_system();
-    let (mut targets, mut errors) = (Vec::new(), Vec::new());
+    let mut targets = Vec::new();
+    let mut errors = Vec::new();
     for (scheme, service) in [("https", "etcd-client-ssl"), ("http", "etcd-client")] {
         match resolver.srv(&format!("_{}._tcp.{domain}", srv::service_name(service, name))).await {
             Ok(records) => targets.extend(records.iter().map(|record| {
@@ -55,6 +57,7 @@ async fn lookup(domain: &str, name: &str) -> Result<Vec<Target>, String> {
             Err(error) => errors.push(error),
         }
     }
+
     if targets.is_empty() {
         return Err(format!("dns lookup errors: {}", errors.join(" and ")));
     }

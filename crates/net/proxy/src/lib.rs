@@ -75,13 +75,13 @@ impl Invocation {
             Ok(Parsed::Words(_)) => Ok(()),
             Err(UsageError { invalid, hint }) => Err(format!("Error: {invalid}\n{}", hint.trim_end())),
         };
-        result.map_or_else(
-            |text| {
+        match result {
+            Ok(()) => cli::output::exit_status(0),
+            Err(text) => {
                 cli::eprintln!("{text}");
                 1
-            },
-            |()| cli::output::exit_status(0),
-        )
+            }
+        }
     }
 }
 

@@ -40,15 +40,18 @@ pub async fn serve(flags: &Flags, on_ready: impl FnOnce()) -> Result<(), String>
     } else if flags.changed("trusted-ca-file") {
         logging::warning!("--trusted-ca-file has no effect; it only verifies endpoints from --discovery-srv");
     }
+
     let addresses: Vec<String> =
         targets.iter().map(|target| without_scheme(&target.endpoint).into()).collect();
     if let Some(address) = addresses.iter().find(|address| !address::has_port(address)) {
         return Err(format!("error parsing endpoint {}", golang::quote(address)));
     }
+
     let listener = Listener::bind(&url, false).map_err(|error| error.to_string())?;
     for address in &addresses {
         address::check_no_loop(address, &listener.address()).await?;
     }
+
     on_ready();
     logging::info!("ready to proxy client requests", "endpoints" = &addresses);
 
@@ -57,6 +60,7 @@ pub async fn serve(flags: &Flags, on_ready: impl FnOnce()) -> Result<(), String>
     for at in 0..gateway.addresses.len() {
         tokio::spawn(gateway.clone().reactivate(at));
     }
+
     let permits = Arc::new(Semaphore::new((crate::descriptors_max() / 2).min(CONNECTIONS_MAX)));
     while let Ok(permit) = permits.clone().acquire_owned().await {
         let Ok(socket) = listener.accept().await else {
@@ -82,7 +86,9 @@ async fn verify(targets: Vec<Target>, domain: String, ca_file: &str) -> Result<V
     };
     let connector =
         tls::Connector::new(&files, &Default::default(), &[]).map_err(|error| error.to_string())?;
-    let (mut valid, mut errors) = (Vec::new(), Vec::new());
+
+    let mut valid = Vec::new();
+    let mut errors = Vec::new();
     for target in targets {
         let handshake = async {
             let socket = dial(without_scheme(&target.endpoint)).await?;
@@ -94,6 +100,7 @@ async fn verify(targets: Vec<Target>, domain: String, ca_file: &str) -> Result<V
             Err(error) => errors.push(format!("{}: {error}", target.endpoint)),
         }
     }
+
     if valid.is_empty() {
         return Err(format!("failed to validate discovered endpoints: {}", errors.join("; ")));
     }
@@ -116,8 +123,9 @@ impl Gateway {
     async fn forward(&self, socket: AcceptedSocket) {
         let Ok((client, _)) = socket.into_socket() else { return };
         let Some(mut member) = self.connect().await else { return };
-        let ((mut from_client, mut to_client), (mut from_member, mut to_member)) =
-            (split(client), member.split());
+        let (mut from_client, mut to_client) = split(client);
+        let (mut from_member, mut to_member) = member.split();
+
         let requests = async {
             copy(&mut from_client, &mut to_member).await?;
             // A client that has closed its sending side may still wait for a response.

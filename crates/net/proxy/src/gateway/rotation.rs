@@ -23,17 +23,21 @@ impl Rotation {
         let rank = |at: usize| (!self.is_active[at], self.targets[at].priority);
         let best = untried.clone().map(rank).min()?;
         let candidates: Vec<usize> = untried.filter(|at| rank(*at) == best).collect();
+
         let weight = |at: &usize| u64::from(self.targets[*at].weight);
         let Some(mut rest) = random.checked_rem(candidates.iter().map(weight).sum()) else {
             let at = candidates[self.turn % candidates.len()];
             self.turn = self.turn.wrapping_add(1);
             return Some(at);
         };
-        candidates.into_iter().find(|at| {
-            let is_chosen = rest < weight(at);
-            rest = rest.saturating_sub(weight(at));
-            is_chosen
-        })
+
+        for at in candidates {
+            if rest < weight(&at) {
+                return Some(at);
+            }
+            rest -= weight(&at);
+        }
+        None
     }
 
     pub fn is_active(&self, at: usize) -> bool {

@@ -76,10 +76,10 @@ impl Budget {
     /// Returns `None` if the budget is exhausted. The last charge may exceed the budget.
     pub fn try_charge(&self, bytes: usize) -> Option<Charge> {
         let add = |used: usize| (used < self.max_bytes).then_some(used + bytes);
-        self.used_bytes
-            .try_update(Relaxed, Relaxed, add)
-            .inspect_err(|_| self.refusals.add(EXHAUSTED, None))
-            .ok()?;
+        if self.used_bytes.try_update(Relaxed, Relaxed, add).is_err() {
+            self.refusals.add(EXHAUSTED, None);
+            return None;
+        }
         Some(Charge { used_bytes: self.used_bytes.clone(), bytes })
     }
 }

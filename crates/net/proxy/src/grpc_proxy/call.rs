@@ -51,6 +51,7 @@ pub fn serve(proxy: &Arc<Proxy>, head: &Head, body: RequestBody, client: &Client
         let status = Status::new(Code::Unimplemented, format!("unknown method {path:.200}"));
         return Box::pin(ready(StreamResponse::Status(status)));
     };
+
     proxy.metrics.count_started(method);
     let started_at = Instant::now();
     let mut call = Call {
@@ -62,16 +63,19 @@ pub fn serve(proxy: &Arc<Proxy>, head: &Head, body: RequestBody, client: &Client
         started_at,
         code: Code::Canceled,
     };
+
     match metadata::forwarded(&head.fields) {
         Ok(metadata) => call.metadata = metadata,
         Err(status) => return Box::pin(ready(call.fail(status))),
     }
+
     let mut messages =
         Messages::new(body, proxy.upstream.send_bytes_max.max(REQUEST_BYTES_MIN), Arc::new(()));
     if head.fields.get("grpc-encoding").is_some_and(|encoding| encoding == "gzip") {
         messages =
             messages.with_gzip(decompressor(proxy.budgets.calls.clone(), proxy.decompressions.clone()));
     }
+
     match method.info().kind {
         Kind::Unary => Box::pin(forward::unary(call, messages)),
         Kind::ServerStream => Box::pin(forward::server_stream(call, messages)),
@@ -80,16 +84,16 @@ pub fn serve(proxy: &Arc<Proxy>, head: &Head, body: RequestBody, client: &Client
     }
 }
 
-fn decompressor(budget: Budget, turns: Arc<Semaphore>) -> Decompressor {
+fn decompressor(budget: Budget, permits: Arc<Semaphore>) -> Decompressor {
     Box::new(move |compressed, limit_bytes| {
         let budget = budget.clone();
-        let turns = turns.clone();
+        let permits = permits.clone();
         // A stream is not polled while its client does not read.
         let decompressed = nonblocking::task::run(async move {
             let charge = budget.try_charge(compressed.len()).ok_or(TOO_MANY_CALLS)?;
-            let turn = turns.acquire_owned().await;
+            let permit = permits.acquire_owned().await;
             let decompress = move || {
-                let _held = (charge, turn);
+                let _held = (charge, permit);
                 grpc::gzip::decompress(&compressed, limit_bytes)
             };
             nonblocking::blocking::run(decompress).await.unwrap_or(Err(status::CANCELED))

@@ -95,6 +95,7 @@ pub fn protocols(flags: &Flags) -> Result<tls::Protocols, String> {
         cipher_suites: flags.list("listen-cipher-suites"),
     };
     protocols.check().map_err(|error| error.to_string())?;
+
     if protocols.min_version == "TLS1.3" && !protocols.cipher_suites.is_empty() {
         return Err("cipher suites cannot be configured when only TLS1.3 is enabled".to_owned());
     }
@@ -110,6 +111,7 @@ pub fn listener_files(flags: &Flags, listen: &Url) -> Result<Option<tls::Files>,
     if years == 0 {
         return Err("selfSignedCertValidity is invalid,it should be greater than 0".to_owned());
     }
+
     let mut files = tls::Files {
         cert_file: flags.text("cert-file").to_owned(),
         key_file: flags.text("key-file").to_owned(),
@@ -117,14 +119,17 @@ pub fn listener_files(flags: &Flags, listen: &Url) -> Result<Option<tls::Files>,
         crl_file: flags.text("client-crl-file").to_owned(),
         ..Default::default()
     };
+
     if flags.is_on("auto-tls") && !files.is_empty() {
         logging::warning!("ignoring client auto TLS since certs given");
     } else if flags.is_on("auto-tls") {
         let dir = Path::new(flags.text("data-dir")).join("fixtures/proxy");
         let generated = tls::generate_self_signed(&dir, &[listen.host_name().to_owned()], years);
         let generated = generated.map_err(|error| error.to_string())?.files;
-        (files.cert_file, files.key_file) = (generated.cert_file, generated.key_file);
+        files.cert_file = generated.cert_file;
+        files.key_file = generated.key_file;
     }
+
     match files.is_empty() {
         false => Ok(Some(files)),
         true if files == tls::Files::default() => Ok(None),
@@ -145,6 +150,7 @@ pub fn client_options(flags: &Flags, endpoints: Vec<String>) -> Result<client::O
         server_name: discovery::verified_domain(flags),
         ..Default::default()
     };
+
     if !files.cert_file.is_empty() {
         // A member would take the name as the user of each call without a token.
         let name = tls::common_name(&files.cert_file).map_err(|error| error.to_string())?;
@@ -157,6 +163,7 @@ pub fn client_options(flags: &Flags, endpoints: Vec<String>) -> Result<client::O
             "--insecure-skip-tls-verify was given, this grpc proxy process skips authentication of etcd server TLS certificates"
         );
     }
+
     Ok(client::Options {
         tls: Some(files).filter(|files| *files != tls::ClientFiles::default()),
         keepalive_time: flags.duration("dial-keepalive-time"),
@@ -177,7 +184,8 @@ fn connection_logger() -> Arc<ConnectionCallback> {
             logging::info!("connected to endpoint", "endpoint" = endpoint);
         }
         ConnectionEvent::Failed(_, reason) => {
-            if failures.lock().insert(endpoint.to_owned(), (*reason).to_owned()).as_deref() != Some(*reason) {
+            let previous = failures.lock().insert(endpoint.to_owned(), (*reason).to_owned());
+            if previous.as_deref() != Some(*reason) {
                 logging::warning!("failed to connect to endpoint", "endpoint" = endpoint, "error" = *reason);
             }
         }

@@ -22,7 +22,7 @@ use super::{members, ordering};
 
 /// Estimated memory of a call without its request and metadata.
 const CALL_BYTES: usize = SMALL_RESPONSE_BYTES + (8 << 10);
-/// Time that a snapshot or a streamed range waits for its turn.
+/// Time that a snapshot or a streamed range waits for a permit.
 const DOWNLOAD_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Charges a call. Its request exists twice: as received, and with a frame header for the member.
@@ -54,12 +54,15 @@ pub async fn unary(mut call: Call, messages: Messages) -> StreamResponse {
 }
 
 async fn exchange(call: &Call, messages: Messages) -> Result<Bytes, Status> {
-    let (proxy, method) = (&call.proxy, call.method);
+    let proxy = &call.proxy;
+    let method = call.method;
     let (request, _charge) = receive(call, messages).await?;
+
     let metadata = call.metadata_with_timeout();
     if method == Method::ClusterMemberList && !proxy.identity.url.is_empty() {
         return Box::pin(members::list(proxy, &metadata)).await;
     }
+
     let ordering = proxy.ordering.as_ref().map(|ordering| (ordering, ordering.revision()));
     let mut response = proxy.upstream.unary(method, &metadata, &request).await?;
     if let Some((ordering, before)) = ordering
@@ -78,26 +81,32 @@ pub async fn server_stream(call: Call, messages: Messages) -> StreamResponse {
     let proxy = &call.proxy;
     let open = async {
         let (mut request, charge) = receive(&call, messages).await?;
-        let turn = match call.method {
+
+        let permit = match call.method {
             Method::MaintenanceSnapshot | Method::KvRangeStream => {
-                let turn = timeout(DOWNLOAD_WAIT_MAX, proxy.downloads.clone().acquire_owned()).await;
-                let turn = turn.inspect_err(|_| proxy.budgets.refusals.add(super::budget::EXHAUSTED, None));
-                Some(turn.ok().and_then(Result::ok).ok_or(TOO_MANY_CALLS)?)
+                let acquired = timeout(DOWNLOAD_WAIT_MAX, proxy.downloads.clone().acquire_owned()).await;
+                if acquired.is_err() {
+                    proxy.budgets.refusals.add(super::budget::EXHAUSTED, None);
+                }
+                Some(acquired.ok().and_then(Result::ok).ok_or(TOO_MANY_CALLS)?)
             }
             _ => None,
         };
+
         if proxy.ordering.is_some() {
             // The revision of a streamed range is only known after its keys were sent.
             request = ordering::linearizable(call.method, &request).unwrap_or(request);
         }
+
         let (_, responses) =
             proxy.upstream.open(call.method, &call.metadata_with_timeout(), &request).await?;
-        let source = match turn {
-            Some(turn) => Source::Download { responses: Box::new(responses), _turn: turn },
+        let source = match permit {
+            Some(permit) => Source::Download { responses: Box::new(responses), _permit: permit },
             None => Source::Observer(Observer::start(responses, proxy.budgets.windows.clone())),
         };
         Ok(Stream { source, _charge: charge })
     };
+
     let opened = call.in_time(open).await;
     respond(call, opened)
 }
@@ -124,7 +133,7 @@ struct Stream {
 }
 
 enum Source {
-    Download { responses: Box<Responses>, _turn: OwnedSemaphorePermit },
+    Download { responses: Box<Responses>, _permit: OwnedSemaphorePermit },
     Observer(Observer),
     Renewals(Box<Renewals>),
 }
@@ -145,7 +154,8 @@ fn respond(call: Call, opened: Result<Stream, Status>) -> StreamResponse {
         Ok(stream) => stream,
         Err(status) => return call.fail(status),
     };
-    // The member has sent its headers, perhaps long before the first leader.
+
+    // An observer gets its headers at once, as from the member, because the first leader may be elected much later.
     let headers = matches!(stream.source, Source::Observer(_)).then(|| Ok(Message::none()));
     let messages = futures_util::stream::unfold((call, stream), |(mut call, mut stream)| async move {
         let next = call.in_time(stream.next(&call)).await.transpose();
@@ -157,6 +167,7 @@ fn respond(call: Call, opened: Result<Stream, Status>) -> StreamResponse {
         }
         Some((next?, (call, stream)))
     });
+
     let mut messages = Box::pin(futures_util::stream::iter(headers).chain(messages));
     StreamResponse::Body(Body::from_poll_fn(move |cx| messages.poll_next_unpin(cx), Arc::new(())))
 }

@@ -1,5 +1,5 @@
-//! Who is in the cluster: the proxies that clients see as members, the registration of this proxy, and the endpoints of
-//! the real members.
+//! Membership: the proxies that clients see as members, the registration of this proxy, and the endpoints of the real
+//! members.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -65,6 +65,7 @@ pub async fn list(proxy: &Proxy, metadata: &HeaderMap) -> Result<Bytes, Status> 
         list.header = found.header.or(list.header);
         list.members.extend(found.kvs.iter().filter_map(|record| parse_record(&record.value)));
     }
+
     if list.members.is_empty() {
         list.members.push(member(&identity.name, &identity.url));
     }
@@ -101,6 +102,7 @@ async fn create_registration(proxy: &Proxy) -> Result<pb::LeaseGrantResponse, St
     let grant = pb::LeaseGrantRequest { ttl: identity.ttl_seconds, id: 0 };
     let lease: pb::LeaseGrantResponse =
         proxy.upstream.own_call(Method::LeaseGrant, &grant, CALL_TIMEOUT).await?;
+
     let mut key = format!("{}/{}", identity.prefix, identity.url).into();
     proxy.namespace.add(&mut key);
     let put = pb::PutRequest { key, value: identity.record().into(), lease: lease.id, ..Default::default() };
@@ -111,7 +113,8 @@ async fn create_registration(proxy: &Proxy) -> Result<pb::LeaseGrantResponse, St
 /// Renews a lease until a member reports that it has expired.
 async fn renew(proxy: &Proxy, lease: &pb::LeaseGrantResponse) {
     let interval = Duration::from_secs(lease.ttl.unsigned_abs().max(1)) / 3;
-    let (request, mut pause) = (pb::LeaseKeepAliveRequest { id: lease.id }, interval);
+    let request = pb::LeaseKeepAliveRequest { id: lease.id };
+    let mut pause = interval;
     loop {
         sleep(pause).await;
         pause = match proxy.upstream.own_call(Method::LeaseKeepAlive, &request, CALL_TIMEOUT).await {

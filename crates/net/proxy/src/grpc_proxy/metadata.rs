@@ -9,23 +9,26 @@ use http::{HeaderMap, HeaderValue};
 /// share that connection.
 pub const BYTES_MAX: usize = 16 << 10;
 
-/// The fields that decide what a member does for a stream. The first two are secret.
+/// The fields that decide what a member does for a stream. The first [`SECRET_FIELDS`] of them are secret.
 const DECIDING: [&str; 3] = ["token", "authorization", "hasleader"];
+const SECRET_FIELDS: usize = 2;
 /// The fields for the metrics and traces of a member.
 const INFORMING: [&str; 3] = ["client-api-version", "traceparent", "tracestate"];
 
 /// Returns copies of the fields that members read.
 pub fn forwarded(fields: &HeaderMap) -> Result<HeaderMap, Status> {
-    let (mut forwarded, mut bytes) = (HeaderMap::new(), 0);
+    let mut forwarded = HeaderMap::new();
+    let mut bytes = 0;
     for name in DECIDING.into_iter().chain(INFORMING) {
         let Some(value) = fields.get(name) else { continue };
         bytes += value.len();
         if bytes > BYTES_MAX {
             return Err(Status::from_static(Code::ResourceExhausted, "grpc-proxy: metadata is too large"));
         }
+
         let Ok(mut value) = HeaderValue::from_bytes(value.as_bytes()) else { continue };
         // Secrets stay out of the compression table, which the calls of all clients share.
-        value.set_sensitive(DECIDING[..2].contains(&name));
+        value.set_sensitive(DECIDING[..SECRET_FIELDS].contains(&name));
         forwarded.insert(name, value);
     }
     Ok(forwarded)
@@ -45,7 +48,7 @@ impl Credentials {
     }
 
     pub fn has_token(&self) -> bool {
-        self.values[..2].iter().any(Option::is_some)
+        self.values[..SECRET_FIELDS].iter().any(Option::is_some)
     }
 
     /// Returns these credentials for a stream that must not join an earlier one.

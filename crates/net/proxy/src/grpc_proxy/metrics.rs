@@ -40,12 +40,15 @@ pub fn page(proxy: &Proxy) -> String {
         page += &format!("# HELP {name} {help}\n# TYPE {name} {kind}\n");
         page.extend(samples.iter().map(|(labels, value)| format!("{name}{labels} {value}\n")));
     };
-    let (mut started, mut handled) = (Vec::new(), Vec::new());
+
+    let mut started = Vec::new();
+    let mut handled = Vec::new();
     for (method, counters) in Method::ALL.into_iter().zip(&proxy.metrics.0) {
         let labels = labels(method);
         started.push((format!("{{{labels}}}"), counters.started.load(Relaxed)));
         for (number, count) in (0..).zip(&counters.handled) {
-            let (code, count) = (Code::from_number(number), count.load(Relaxed));
+            let code = Code::from_number(number);
+            let count = count.load(Relaxed);
             if count > 0 || code == Code::Ok {
                 handled.push((format!("{{grpc_code=\"{}\",{labels}}}", code.name()), count));
             }
@@ -55,7 +58,8 @@ pub fn page(proxy: &Proxy) -> String {
     family("grpc_server_handled_total", "counter", "Calls that have ended.", handled);
 
     let (watchers, feeds) = proxy.watches.counts();
-    let (coalescing, coalesced) = (watchers.saturating_sub(feeds), proxy.watches.coalesced_responses());
+    let coalescing = watchers.saturating_sub(feeds);
+    let coalesced = proxy.watches.coalesced_responses();
     for (name, kind, help, value) in [
         ("balsa_proxy_watchers", "gauge", "Watchers of clients.", watchers),
         ("balsa_proxy_upstream_watchers", "gauge", "Watchers of this proxy on members.", feeds),
@@ -91,6 +95,7 @@ pub fn page(proxy: &Proxy) -> String {
         "Requests refused and connections closed.",
         reached.collect(),
     );
+
     page.extend(process_families());
     page
 }

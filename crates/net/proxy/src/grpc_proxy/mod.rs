@@ -64,26 +64,31 @@ struct Proxy {
 /// Returns only if the proxy cannot start.
 pub async fn serve(flags: &Flags, on_ready: impl FnOnce()) -> Result<(), String> {
     config::check_unsupported(flags)?;
-    let (identity, limits, protocols) =
-        (config::identity(flags)?, config::limits(flags)?, config::protocols(flags)?);
-    let (url, metrics_url) = (address::listen_url(flags.text("listen-addr"))?, config::metrics_url(flags)?);
+    let identity = config::identity(flags)?;
+    let limits = config::limits(flags)?;
+    let protocols = config::protocols(flags)?;
+    let url = address::listen_url(flags.text("listen-addr"))?;
+    let metrics_url = config::metrics_url(flags)?;
     let files = config::listener_files(flags, &url)?;
+
     let security = |role| match &files {
         Some(files) => Acceptor::new(files, &protocols, role)
             .map(|acceptor| Security::Tls(Arc::new(acceptor), role))
             .map_err(|error| error.to_string()),
         None => Ok(Security::Plain),
     };
+
     tls::report_events(grpc::security::log_tls_event);
     let endpoints = discovery::endpoints(&discovery::targets(flags).await?);
     let proxy = Arc::new(Proxy::new(flags, identity, endpoints.clone())?);
 
-    let (client_security, listener) =
-        (security(Role::Client)?, Listener::bind(&url, false).map_err(|error| error.to_string())?);
+    let client_security = security(Role::Client)?;
+    let listener = Listener::bind(&url, false).map_err(|error| error.to_string())?;
     let address = listener.address();
     for endpoint in &endpoints {
         address::check_no_loop(endpoint, &address).await?;
     }
+
     let metrics = match metrics_url {
         Some(url) if !url.scheme.is_secure() => {
             Some((Listener::bind(&url, false).map_err(|error| error.to_string())?, Security::Plain))
@@ -101,15 +106,17 @@ pub async fn serve(flags: &Flags, on_ready: impl FnOnce()) -> Result<(), String>
     let loops = std::thread::available_parallelism().map_or(1, usize::from).min(EVENT_LOOPS_MAX);
     let server = Server::start("proxy", loops, limits, proxy.budgets.refusals.clone(), stopped, |_| ());
     let server = server.map_err(|error| format!("cannot start the event loops: {error}"))?;
+
     logging::info!("listening for gRPC proxy client requests", "address" = &address, "tls" = files.is_some());
-    server.listen(listener, service(&proxy, client_security, true));
+    server.listen(listener, service(&proxy, client_security, Audience::Clients));
     if let Some((listener, security)) = metrics {
         logging::info!("gRPC proxy listening for metrics", "address" = listener.address());
-        server.listen(listener, service(&proxy, security, false));
+        server.listen(listener, service(&proxy, security, Audience::Monitoring));
     }
     if proxy.has_profiles {
         logging::info!("gRPC proxy enabled pprof", "path" = "/debug/pprof");
     }
+
     tokio::spawn(members::leave_stuck_members(proxy.clone()));
     if !proxy.identity.prefix.is_empty() {
         tokio::spawn(members::register(proxy.clone()));
@@ -118,6 +125,7 @@ pub async fn serve(flags: &Flags, on_ready: impl FnOnce()) -> Result<(), String>
     if !sync_interval.is_zero() {
         tokio::spawn(members::sync_endpoints(proxy.clone(), sync_interval));
     }
+
     on_ready();
     logging::info!("started gRPC proxy", "address" = address, "endpoints" = endpoints);
     std::future::pending().await
@@ -153,10 +161,21 @@ impl Proxy {
     }
 }
 
+/// Who uses a listener.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Audience {
+    /// The listener also serves gRPC, and profiles if they are enabled.
+    Clients,
+    Monitoring,
+}
+
 /// Returns the handlers of a listener. Each listener serves the pages for health and metrics.
-fn service(proxy: &Arc<Proxy>, security: Security, serves_grpc: bool) -> Service {
+fn service(proxy: &Arc<Proxy>, security: Security, audience: Audience) -> Service {
+    let serves_grpc = audience == Audience::Clients;
     let has_profiles = serves_grpc && proxy.has_profiles;
-    let (for_http1, proxy) = (proxy.clone(), proxy.clone());
+    let for_http1 = proxy.clone();
+    let proxy = proxy.clone();
+
     Service {
         http1: Arc::new(move |request, connection| {
             let request = connection.request(request);

@@ -30,8 +30,10 @@ impl Observer {
                 result = fill(&queue, responses, &budget) => result,
                 () = queue.closed() => return,
             };
-            // The client may have left.
-            let _ = result.map_err(|status| queue.send(Err(status)));
+            if let Err(status) = result {
+                // The client may have left.
+                let _ = queue.send(Err(status));
+            }
         });
         Observer(receiver)
     }
@@ -50,10 +52,11 @@ async fn fill(
     let own = Budget::new(STREAM_WINDOW_BYTES as usize);
     while let Some(response) = responses.next().await? {
         // An empty queue always has space, so clients that read make progress whatever the others do.
-        if own.is_exhausted() || own.used_bytes() > 0 && shared.is_exhausted() {
+        if own.is_exhausted() || (own.used_bytes() > 0 && shared.is_exhausted()) {
             shared.refusals.add(grpc::refusals::STALLED_CLIENT, None);
             return Err(UNREAD);
         }
+
         let charges = [&own, shared].map(|budget| budget.charge(ENTRY_BYTES + response.len()));
         if queue.send(Ok((response, charges))).is_err() {
             break;

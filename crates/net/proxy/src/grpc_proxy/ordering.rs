@@ -1,5 +1,5 @@
 //! `--experimental-serializable-ordering`: a read never returns an older revision than an earlier response did, also
-//! after a change of the member. A stale read is repeated as a linearizable one.
+//! after a change of the member. A stale read is retried as a linearizable one.
 
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
@@ -37,7 +37,7 @@ impl Ordering {
     }
 }
 
-/// Returns the linearizable form of a request, or `None` if the request is not a read and must not be repeated.
+/// Returns the linearizable form of a request, or `None` if the request is not a read and must not be retried.
 pub fn linearizable(method: Method, request: &[u8]) -> Option<Bytes> {
     match method {
         Method::KvRange | Method::KvRangeStream => {

@@ -52,6 +52,7 @@ pub fn serve(
             .strip_prefix(profile::PREFIX)
             .map(|name| Page::Profile { name: name.into(), query: query.into() }),
     };
+
     let is_get = method == http::Method::GET;
     async move {
         match page {
@@ -122,7 +123,7 @@ fn health(result: Result<(), String>) -> Response<Body> {
 async fn member_metrics(proxy: &Proxy) -> Response<Body> {
     let fetch = async {
         let _charge = forward::charge(proxy, 0).ok()?;
-        let _turn = proxy.scrapes.acquire().await;
+        let _permit = proxy.scrapes.acquire().await;
         let fetched = proxy.upstream.relay.http_get("/metrics").await;
         fetched
             .inspect_err(|error| logging::debug!("failed to get metrics", "error" = error.to_string()))

@@ -75,13 +75,15 @@ impl Renewals {
                 },
                 _ = left_stuck_member.changed() => STUCK,
             };
+
             self.left_stuck_member.mark_unchanged();
             self.member = None;
             if let Some(oldest) = self.unanswered.front() {
                 if oldest.received_at.elapsed() >= RETRY_TIME {
                     return Err(status);
                 }
-                sleep(std::mem::replace(&mut pause, RETRY_PAUSE)).await;
+                sleep(pause).await;
+                pause = RETRY_PAUSE;
             }
         }
     }
@@ -96,6 +98,7 @@ impl Renewals {
                 let Some((requests, _)) = &mut self.member else { return Ok(None) };
                 requests.close();
             }
+
             let limit = if call.proxy.budgets.windows.is_exhausted() { 1 } else { RENEWALS_MAX };
             let response = self.member.as_mut().map(|(_, responses)| responses.next());
             let request = self.messages.as_mut().filter(|_| self.unanswered.len() < limit).map(next_renewal);
@@ -107,6 +110,7 @@ impl Renewals {
                 }
                 Some(request) = OptionFuture::from(request) => request?,
             };
+
             let Some(request) = request else {
                 self.messages = None;
                 continue;
@@ -121,7 +125,8 @@ impl Renewals {
     /// Opens a stream to a member with all unanswered renewals. Returns `None` if there are none.
     async fn connect(&mut self, call: &Call) -> Result<Option<(Requests, Responses)>, Status> {
         let Some(first) = self.unanswered.front() else { return Ok(None) };
-        let (metadata, first) = (call.metadata_with_timeout(), first.request.encode_to_vec());
+        let metadata = call.metadata_with_timeout();
+        let first = first.request.encode_to_vec();
         let (requests, responses) = call.proxy.upstream.open(call.method, &metadata, &first).await?;
         for renewal in self.unanswered.iter().skip(1) {
             requests.send(&renewal.request).await;

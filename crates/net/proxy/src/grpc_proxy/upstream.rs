@@ -45,12 +45,14 @@ pub struct Upstream {
     pub left_stuck_member: watch::Sender<()>,
 }
 
-/// Notifies [`Upstream::unanswered`] when it is dropped.
+/// Notifies [`Upstream::unanswered`] when it is dropped, unless the reference has been removed.
 struct Unanswered<'a>(Option<&'a Notify>);
 
 impl Drop for Unanswered<'_> {
     fn drop(&mut self) {
-        self.0.into_iter().for_each(Notify::notify_one);
+        if let Some(unanswered) = self.0 {
+            unanswered.notify_one();
+        }
     }
 }
 
@@ -86,11 +88,16 @@ impl Upstream {
             );
             return Err(Status::new(Code::ResourceExhausted, text));
         }
+
         let info = method.info();
         let mut unanswered = Unanswered(Some(&self.unanswered));
         let call = self.relay.call(info.path, metadata, framed(first), info.kind == Kind::BidiStream).await;
         let call = call.map_err(|status| convert(status.code().into(), status.message()));
-        unanswered.0.take_if(|_| !call.as_ref().is_err_and(|status| status.code == Code::DeadlineExceeded));
+        let has_timed_out = call.as_ref().is_err_and(|status| status.code == Code::DeadlineExceeded);
+        if !has_timed_out {
+            unanswered.0.take();
+        }
+
         let (sender, source) = call?;
         let responses = Responses {
             source,
@@ -130,7 +137,8 @@ impl Upstream {
         request: &impl Message,
         timeout: Duration,
     ) -> Result<R, Status> {
-        let (metadata, request) = (HeaderMap::new(), request.encode_to_vec());
+        let metadata = HeaderMap::new();
+        let request = request.encode_to_vec();
         let response = tokio::time::timeout(timeout, self.unary(method, &metadata, &request)).await;
         decode(response.map_err(|_| grpc::status::DEADLINE)??)
     }
@@ -202,14 +210,11 @@ impl Responses {
                 self.begin_message(&complete)?;
                 continue;
             }
+
             // An idle call must not keep the read buffer of the connection.
             self.chunk = Bytes::new();
-            match self
-                .source
-                .data()
-                .await
-                .map_err(|status| convert(status.code().into(), status.message()))?
-            {
+            let data = self.source.data().await;
+            match data.map_err(|status| convert(status.code().into(), status.message()))? {
                 Some(chunk) => self.chunk = chunk,
                 None if self.partial.is_empty() && self.expected.is_none() => return Ok(None),
                 None => return Err(MALFORMED),
@@ -218,7 +223,8 @@ impl Responses {
     }
 
     fn begin_message(&mut self, mut frame_header: &[u8]) -> Result<(), Status> {
-        let (flags, len) = (frame_header.get_u8(), frame_header.get_u32() as usize);
+        let flags = frame_header.get_u8();
+        let len = frame_header.get_u32() as usize;
         if flags != 0 {
             return Err(MALFORMED);
         }
@@ -226,6 +232,7 @@ impl Responses {
             let text = format!("grpc: received message larger than max ({len} vs. {})", self.bytes_max);
             return Err(Status::new(Code::ResourceExhausted, text));
         }
+
         let charge = (len > SMALL_RESPONSE_BYTES).then(|| self.budget.try_charge(len).ok_or(NO_MEMORY));
         self.expected = Some((len, charge.transpose()?));
         self.partial.reserve_exact(len);

@@ -89,6 +89,7 @@ impl Feeds {
             watch_id: self.last_id,
             fragment: false,
         };
+
         self.by_subject.entry(subject.clone()).or_default().insert(self.last_id);
         let _charge = budget.charge(subject.cost_bytes());
         let watchers = BTreeSet::new();
@@ -110,7 +111,7 @@ impl Feeds {
 
     /// Returns a feed that will deliver all events of `subject` from revision `next` on, and no later than a new one.
     pub fn serving(&self, subject: &Subject, next: i64) -> Option<FeedId> {
-        self.find(subject, |_, feed| feed.next == next || feed.is_live && feed.next <= next)
+        self.find(subject, |_, feed| feed.next == next || (feed.is_live && feed.next <= next))
     }
 
     /// Returns a feed that can take over the watchers of feed `id`. Watchers never move from a live feed to one that

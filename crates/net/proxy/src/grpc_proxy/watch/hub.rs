@@ -2,8 +2,8 @@
 //! no clock.
 //!
 //! Each new watcher first gets a feed of its own, so that the member checks its token, permissions and range, and names
-//! the current revision. As soon as another feed has not passed the next revision of a feed, it takes over the
-//! watchers, and the redundant feed is canceled. Watchers skip the events that they do not need.
+//! the current revision. As soon as another feed can deliver all its further events, that feed takes over the watchers,
+//! and the redundant feed is canceled. Watchers skip the events that they do not need.
 //!
 //! The hub always accepts the responses of the member. A watcher whose outbox is full leaves its feed, and later
 //! resumes at the first revision that it has not received.
@@ -57,7 +57,7 @@ pub struct Hub {
     header: ResponseHeader,
     /// The progress request that the member has not answered yet.
     progress_round: Option<ProgressRound>,
-    /// Streams whose progress request came after that one.
+    /// Streams whose progress request came after that of `progress_round`.
     progress_waiting: BTreeSet<StreamId>,
     /// The streams that have just requested progress, with the number of [polls](Hub::poll_progress) that they still get.
     requesters: BTreeMap<StreamId, u32>,
@@ -74,7 +74,7 @@ struct NewWatcher {
 
 struct ProgressRound {
     streams: BTreeSet<StreamId>,
-    /// The answer says nothing about later feeds.
+    /// The newest feed at the time of the request. The member's answer says nothing about later feeds.
     last_feed: FeedId,
 }
 
@@ -145,7 +145,9 @@ impl Hub {
             return stream.end.clone().map_or(Poll::Pending, |status| Poll::Ready(Err(status)));
         };
         if stream.outbox.is_empty() {
-            std::mem::take(&mut stream.paused).into_iter().for_each(|watch_id| self.attach(id, watch_id));
+            for watch_id in std::mem::take(&mut stream.paused) {
+                self.attach(id, watch_id);
+            }
         }
         Poll::Ready(Ok(chunk))
     }
@@ -155,6 +157,7 @@ impl Hub {
         if !self.budgets.events.is_exhausted() {
             return;
         }
+
         let mut stalled = Vec::new();
         for (id, stream) in &mut self.streams {
             if stream.outbox.check_stalled() {
@@ -163,7 +166,9 @@ impl Hub {
                 self.budgets.refusals.add(grpc::refusals::STALLED_CLIENT, None);
             }
         }
-        stalled.into_iter().for_each(|id| self.end_stream(id, STALLED));
+        for id in stalled {
+            self.end_stream(id, STALLED);
+        }
     }
 
     fn create(&mut self, id: StreamId, create: &WatchCreateRequest) {
@@ -175,6 +180,7 @@ impl Hub {
         let Some(_charge) = self.budgets.watchers.try_charge(subject.cost_bytes()) else {
             return stream.refuse(self.header, TOO_MANY_WATCHERS);
         };
+
         stream.is_creating = true;
         let next = create.start_revision;
         let watcher = Watcher {
@@ -236,7 +242,8 @@ impl Hub {
     /// Finds or requests a feed for a watcher that has none.
     fn attach(&mut self, stream: StreamId, id: WatchId) {
         let Some(watcher) = self.watcher(stream, id) else { return };
-        let (subject, next) = (watcher.subject.clone(), watcher.next);
+        let subject = watcher.subject.clone();
+        let next = watcher.next;
         let feed = self.feeds.serving(&subject, next).unwrap_or_else(|| self.add_feed(subject, next, None));
         self.join(feed, stream, id);
     }
@@ -270,18 +277,22 @@ impl Hub {
         if successor.is_none() && !feed.watchers.is_empty() {
             return;
         }
+
         for (stream, watch_id) in self.remove_feed(id) {
-            successor.into_iter().for_each(|successor| self.join(successor, stream, watch_id));
+            if let Some(successor) = successor {
+                self.join(successor, stream, watch_id);
+            }
         }
         self.requests.push_back(RequestUnion::CancelRequest(WatchCancelRequest { watch_id: id }));
     }
 
-    /// Returns the watchers of the feed, which remember how far it has come.
+    /// Removes a feed, and returns its watchers. Each of them remembers the revision that the feed has reached.
     fn remove_feed(&mut self, id: FeedId) -> BTreeSet<(StreamId, WatchId)> {
         let Some(feed) = self.feeds.remove(id) else { return BTreeSet::new() };
         for (stream, watch_id) in &feed.watchers {
             if let Some(watcher) = self.watcher(*stream, *watch_id) {
-                (watcher.next, watcher.feed) = (watcher.next.max(feed.next), None);
+                watcher.next = watcher.next.max(feed.next);
+                watcher.feed = None;
             }
         }
         feed.watchers
@@ -304,6 +315,7 @@ impl Hub {
         if header.revision >= self.header.revision {
             self.header = header;
         }
+
         if message.created {
             self.on_created(header, &message);
         } else if message.canceled {
@@ -330,19 +342,24 @@ impl Hub {
         let feeds: Vec<_> = self.feeds.by_id.iter().map(|(id, feed)| (*id, feed.subject.clone())).collect();
         let groups: Vec<_> = feeds.into_iter().map(|(id, subject)| (subject, self.remove_feed(id))).collect();
         self.feeds = Feeds::default();
+
         for (subject, watchers) in groups {
             let next =
                 watchers.iter().filter_map(|(stream, id)| Some(self.watcher(*stream, *id)?.next)).min();
             if let Some(next) = next {
                 let feed = self.add_feed(subject, next, None);
-                watchers.into_iter().for_each(|(stream, id)| self.join(feed, stream, id));
+                for (stream, id) in watchers {
+                    self.join(feed, stream, id);
+                }
             }
         }
+
         for new in unconfirmed.into_iter().filter_map(|(_, new)| new) {
             if self.streams.contains_key(&new.stream) {
                 self.add_feed(new.watcher.subject.clone(), new.watcher.next, Some(new));
             }
         }
+
         self.progress_waiting.extend(self.progress_round.take().into_iter().flat_map(|round| round.streams));
         self.begin_progress_round();
     }
@@ -363,17 +380,20 @@ impl Hub {
             self.answer_create(new, id, header, message);
         }
         if message.canceled {
-            return self
-                .remove_feed(id)
-                .into_iter()
-                .for_each(|(stream, _)| self.end_stream(stream, NOT_RESUMED));
+            for (stream, _) in self.remove_feed(id) {
+                self.end_stream(stream, NOT_RESUMED);
+            }
+            return;
         }
+
         let Some(feed) = self.feeds.by_id.get_mut(&id) else { return };
         feed.is_created = true;
         if feed.next == 0 {
             feed.reach(header.revision);
         }
-        let (start, watchers) = (feed.next, feed.watchers.clone());
+
+        let start = feed.next;
+        let watchers = feed.watchers.clone();
         for (stream, watch_id) in watchers {
             // The feed has started at the current revision, but the watcher needs older events.
             if self.watcher(stream, watch_id).is_some_and(|watcher| watcher.next < start) {
@@ -381,6 +401,7 @@ impl Hub {
                 self.attach(stream, watch_id);
             }
         }
+
         self.retire(id);
     }
 
@@ -400,6 +421,7 @@ impl Hub {
         let Some(watch_id) = stream.claim_id(requested_id) else {
             return stream.refuse(header, DUPLICATE_ID);
         };
+
         if watcher.next == 0 {
             watcher.next = header.revision.saturating_add(1);
         }
@@ -413,9 +435,9 @@ impl Hub {
     fn on_canceled(&mut self, message: &WatchResponse) {
         let compacted = message.compact_revision;
         for (stream, watch_id) in self.remove_feed(message.watch_id) {
-            if compacted > 0
-                && self.watcher(stream, watch_id).is_some_and(|watcher| watcher.next >= compacted)
-            {
+            let can_continue = compacted > 0
+                && self.watcher(stream, watch_id).is_some_and(|watcher| watcher.next >= compacted);
+            if can_continue {
                 self.attach(stream, watch_id);
             } else {
                 self.cancel(stream, WatchResponse { watch_id, ..message.clone() });
@@ -427,11 +449,14 @@ impl Hub {
     fn on_events(&mut self, feed_id: FeedId, header: ResponseHeader, events: &[Event]) -> usize {
         let Some(feed) = self.feeds.by_id.get_mut(&feed_id) else { return 0 };
         let events = Events::encode(events, &self.budgets.events);
-        let (mut receivers, mut paused, mut accepting) = (0, Vec::new(), None);
+        let mut receivers = 0;
+        let mut paused = Vec::new();
+        let mut accepting = None;
         for &(id, watch_id) in &feed.watchers {
             let Some(stream) = self.streams.get_mut(&id) else { continue };
             let Some(watcher) = stream.watchers.get_mut(&watch_id) else { continue };
             let Some((first, revision)) = events.first_from(watcher.next) else { continue };
+
             // A stream that has accepted the events for one watcher accepts them for all, because they share the memory.
             if accepting != Some(id) && stream.outbox.is_full() {
                 watcher.next = revision;
@@ -439,6 +464,7 @@ impl Hub {
                 paused.push((id, watch_id));
                 continue;
             }
+
             accepting = Some(id);
             let fragment_bytes = if watcher.allows_fragments { self.fragment_bytes } else { usize::MAX };
             stream.outbox.push_events(response(header, watch_id), &events, first, fragment_bytes);
@@ -446,10 +472,13 @@ impl Hub {
             watcher.known_revision = events.last_revision();
             receivers += 1;
         }
+
         feed.next = feed.next.max(events.last_revision().saturating_add(1));
         // In a replay, the header of this response may be as old as its events.
         feed.is_live |= events.last_revision() >= self.header.revision;
-        paused.into_iter().for_each(|(stream, watch_id)| self.detach(stream, watch_id));
+        for (stream, watch_id) in paused {
+            self.detach(stream, watch_id);
+        }
         self.retire(feed_id);
         receivers
     }
@@ -483,11 +512,15 @@ impl Hub {
 
     fn on_requested_progress(&mut self, header: ResponseHeader) {
         let Some(round) = self.progress_round.take() else { return };
-        let (revision, mut caught_up) = (header.revision, Vec::new());
+        let revision = header.revision;
+        let mut caught_up = Vec::new();
         for (id, feed) in self.feeds.by_id.range_mut(..=round.last_feed).filter(|(_, feed)| feed.is_created) {
-            caught_up.extend((!feed.is_live).then_some(*id));
+            if !feed.is_live {
+                caught_up.push(*id);
+            }
             feed.reach(revision);
         }
+
         for id in round.streams {
             let Some(stream) = self.streams.get_mut(&id).filter(|stream| awaits_progress(stream)) else {
                 continue;
@@ -505,8 +538,11 @@ impl Hub {
                 stream.outbox.push(&response(header, NO_WATCH));
             }
         }
+
         self.send_extra_progress(header);
-        caught_up.into_iter().for_each(|id| self.retire(id));
+        for id in caught_up {
+            self.retire(id);
+        }
         self.begin_progress_round();
     }
 

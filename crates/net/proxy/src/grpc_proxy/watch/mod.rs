@@ -39,7 +39,7 @@ const HUB_BYTES: usize = 16 << 10;
 const PROGRESS_RETRY: Duration = Duration::from_millis(100);
 /// Time without a read after which a stream is ended, while the budget for events is exhausted.
 const STALL_TIME: Duration = Duration::from_secs(1);
-/// Received bytes after which the connections of clients get a turn to empty their outboxes.
+/// Received bytes after which the task yields, so that the connections of clients can empty their outboxes.
 const YIELD_BYTES: usize = 64 << 10;
 /// Time for a member to accept a stream, and the pause before the next attempt.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -71,7 +71,10 @@ impl Watches {
     /// Returns the number of watchers of clients, and of watchers on members.
     pub fn counts(&self) -> (usize, usize) {
         let hubs: Vec<_> = self.hubs.lock().values().cloned().collect();
-        hubs.iter().map(|shared| shared.hub.lock().counts()).fold((0, 0), |a, b| (a.0 + b.0, a.1 + b.1))
+        let counts = hubs.iter().map(|shared| shared.hub.lock().counts());
+        counts.fold((0, 0), |(watchers, feeds), (more_watchers, more_feeds)| {
+            (watchers + more_watchers, feeds + more_feeds)
+        })
     }
 
     /// Returns the number of responses that members did not have to send, because watchers shared them.
@@ -113,6 +116,7 @@ impl Subscription {
     fn open(proxy: &Arc<Proxy>, credentials: Credentials) -> Result<Subscription, Status> {
         let budget = &proxy.budgets.watchers;
         let _charge = budget.try_charge(STREAM_BYTES + credentials.len_bytes()).ok_or(TOO_MANY_CALLS)?;
+
         let mut hubs = proxy.watches.hubs.lock();
         let shared = hubs.entry(credentials).or_insert_with_key(|credentials| {
             let shared = Arc::new(SharedHub {
@@ -162,6 +166,7 @@ async fn run_hub(proxy: Arc<Proxy>, credentials: Credentials, shared: Arc<Shared
             }
         }
     };
+
     tokio::select! {
         () = unused => return,
         status = follow_members(&proxy, &credentials, &shared) => {
@@ -178,7 +183,8 @@ async fn run_hub(proxy: Arc<Proxy>, credentials: Credentials, shared: Arc<Shared
 
 /// Runs one stream to a member after the other. Returns the first status that clients must see.
 async fn follow_members(proxy: &Proxy, credentials: &Credentials, shared: &SharedHub) -> Status {
-    let (mut lost_at, mut leaderless_at) = (None, None);
+    let mut lost_at = None;
+    let mut leaderless_at = None;
     loop {
         let first = WatchRequest { request_union: Some(shared.next_request().await) }.encode_to_vec();
         let mut left_stuck_member = proxy.upstream.left_stuck_member.subscribe();
@@ -196,14 +202,15 @@ async fn follow_members(proxy: &Proxy, credentials: &Credentials, shared: &Share
             },
             _ = left_stuck_member.changed() => STUCK,
         };
+
         let resumes = match status.code {
             // Clients with `hasleader` ask for this error, but not for the election that follows the loss of a member.
             _ if status.message == NO_LEADER => {
                 leaderless_at.take_if(|at: &mut Instant| at.elapsed() > 2 * ELECTION_TIME);
                 // The member may be the only one that is cut off.
                 let search_time = proxy.upstream.relay.rotation_time().min(ELECTION_TIME);
-                leaderless_at.get_or_insert_with(Instant::now).elapsed() < search_time
-                    || lost_at.is_some_and(|at: Instant| at.elapsed() < ELECTION_TIME)
+                let is_searching = leaderless_at.get_or_insert_with(Instant::now).elapsed() < search_time;
+                is_searching || lost_at.is_some_and(|at: Instant| at.elapsed() < ELECTION_TIME)
             }
             // Go etcd cancels its streams when it stops.
             Code::Unavailable | Code::Canceled => {
@@ -215,6 +222,7 @@ async fn follow_members(proxy: &Proxy, credentials: &Credentials, shared: &Share
         if !resumes {
             return status;
         }
+
         logging::debug!("resuming watches", "error" = status.to_string());
         sleep(RESUME_PAUSE).await;
         shared.hub.lock().resume();
@@ -235,7 +243,7 @@ async fn exchange(
     }
 }
 
-/// Never returns.
+/// Sends the requests of the hub, polls for progress, and repeats unanswered progress requests. Never returns.
 async fn send_requests(shared: &SharedHub, requests: Requests) -> Status {
     let mut retry_at = None;
     let mut poll_at = None;
@@ -295,6 +303,7 @@ pub async fn serve(call: Call, messages: Messages) -> StreamResponse {
             credentials = credentials.unshared();
         }
     }
+
     match Subscription::open(&call.proxy, credentials) {
         Ok(subscription) => StreamResponse::Body(Body::Stream(Box::new(ClientStream {
             deadline: call.deadline.map(|deadline| Box::pin(sleep_until(deadline))),
@@ -330,6 +339,7 @@ impl ClientStream {
         if self.deadline.as_mut().is_some_and(|deadline| deadline.as_mut().poll(cx).is_ready()) {
             return Poll::Ready(Err(status::DEADLINE));
         }
+
         let Subscription { shared, id, .. } = &self.subscription;
         while let Some(messages) = &mut self.messages
             && shared.update(|hub| hub.accepts_request(*id))
@@ -345,6 +355,7 @@ impl ClientStream {
             }
             shared.update(|hub| hub.on_request(*id, request));
         }
+
         self.subscription.poll_read(cx)
     }
 }

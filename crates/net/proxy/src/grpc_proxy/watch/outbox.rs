@@ -53,7 +53,8 @@ impl Events {
     /// Divides the events from number `first` on into parts of at most `limit_bytes`, but of at least one event.
     fn split(&self, first: usize, limit_bytes: usize) -> Vec<Range<usize>> {
         let position = |number: usize| self.index.get(number).map_or(self.encoded.len(), |(_, at)| *at);
-        let (mut parts, mut start) = (Vec::new(), position(first));
+        let mut parts = Vec::new();
+        let mut start = position(first);
         if self.encoded.len() - start > limit_bytes {
             for number in first + 1..self.index.len() {
                 if position(number + 1) - start > limit_bytes {
@@ -98,7 +99,7 @@ impl Outbox {
 
     /// An empty outbox is never full, so clients that read make progress whatever the others do.
     pub fn is_full(&self) -> bool {
-        self.bytes >= OUTBOX_BYTES || !self.is_empty() && self.budget.is_exhausted()
+        self.bytes >= OUTBOX_BYTES || (!self.is_empty() && self.budget.is_exhausted())
     }
 
     /// Adds a response without events.
@@ -122,9 +123,10 @@ impl Outbox {
 
     fn push_entry(&mut self, response: &WatchResponse, events: Option<(Arc<Events>, Range<usize>)>) {
         let len = response.encoded_len();
-        let mut head = Vec::with_capacity(5 + len);
+        let mut head = Vec::with_capacity(grpc::message::FRAME_HEADER_BYTES + len);
         grpc::message::put_frame_header(&mut head, len + events.as_ref().map_or(0, |(_, part)| part.len()));
         response.encode_raw(&mut head);
+
         let own_bytes = size_of::<Entry>() + head.len();
         // Events count once, however many watchers of the stream receive them.
         let previous = self.entries.back().and_then(|entry| entry.events.as_ref());
@@ -132,7 +134,9 @@ impl Outbox {
             (Some((events, _)), Some((previous, _))) if Arc::ptr_eq(events, previous) => 0,
             (events, _) => events.as_ref().map_or(0, |(events, _)| events.encoded.len()),
         };
-        let (cost_bytes, _charge) = (own_bytes + events_bytes, self.budget.charge(own_bytes));
+
+        let cost_bytes = own_bytes + events_bytes;
+        let _charge = self.budget.charge(own_bytes);
         self.bytes += cost_bytes;
         self.entries.push_back(Entry { head: head.into(), events, cost_bytes, _charge });
         self.wake();
@@ -146,6 +150,7 @@ impl Outbox {
             self.waker = Some(waker.clone());
             return None;
         }
+
         let mut chunk = Vec::with_capacity(self.bytes.min(CHUNK_BYTES));
         while chunk.len() < CHUNK_BYTES
             && let Some(entry) = self.entries.front_mut()
@@ -171,7 +176,8 @@ impl Outbox {
     }
 
     pub fn clear(&mut self) {
-        (self.entries, self.bytes) = (VecDeque::new(), 0);
+        self.entries = VecDeque::new();
+        self.bytes = 0;
     }
 
     pub fn wake(&mut self) {

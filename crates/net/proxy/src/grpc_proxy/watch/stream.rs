@@ -16,7 +16,7 @@ pub const NO_WATCH: WatchId = -1;
 
 pub struct Watcher {
     pub subject: Arc<Subject>,
-    /// The watcher needs no event below this revision. Its feed may be further.
+    /// The watcher needs no event below this revision. Its feed may have reached a later one.
     pub next: i64,
     /// The revision of its last event, or of its last extra or requested notification.
     pub known_revision: i64,

@@ -1,6 +1,7 @@
 //! Extra progress notifications after a progress request, as a member sends them (docs/performance.md).
 //!
-//! The stream to the member serves other clients too, and so declines them. The hub asks for progress instead.
+//! The stream to the member serves other clients too, and so declines these notifications. The hub polls for progress
+//! instead.
 
 use std::time::Duration;
 
@@ -31,7 +32,7 @@ impl Hub {
         !self.requesters.is_empty()
     }
 
-    /// Asks the member for its progress, unless an earlier question is open.
+    /// Asks the member for its progress, unless an earlier request is unanswered.
     pub fn poll_progress(&mut self) {
         self.requesters.retain(|_, polls_left| {
             *polls_left -= 1;
