@@ -159,7 +159,8 @@ impl Acceptor {
         let allowed = AllowList::new(&files.allowed_cn, &files.allowed_hostname)?;
         let cas = CaFile::new(&files.trusted_ca_file, allowed, provider.clone());
         let load = {
-            let (files, cas) = (files.clone(), cas.clone());
+            let files = files.clone();
+            let cas = cas.clone();
             let reloads = Reloads::default();
             move || Credentials::load(&files, &cas).map(Arc::new).inspect(|_| reloads.note(&files.cert_file))
         };
@@ -172,8 +173,10 @@ impl Acceptor {
             credentials: reloadable([&files.cert_file, &files.key_file, &files.trusted_ca_file], load),
             recheck: Recheck::start(&files.crl_file, &cas, Usage::Client)?,
         };
+
         acceptor.credentials.get()?;
-        let (cert, key) = (&files.client_cert_file, &files.client_key_file);
+        let cert = &files.client_cert_file;
+        let key = &files.client_key_file;
         if cert.is_empty() != key.is_empty() {
             let key = redact_pkcs11_pin(key);
             // The text is etcd's, including the stray bracket.
@@ -214,16 +217,17 @@ impl Acceptor {
             }
             Err(error) => Err(error),
         };
+
         result.map_err(|error| {
             rejected.error = error.to_string();
-            rejected.is_silent = rejected.error == "EOF";
+            rejected.is_silent = error.is_eof();
             rejected.kind = error.kind().clone();
             rejected.files = error.files().map(String::from);
             rejected
         })
     }
 
-    /// Also returns the CAs that have accepted the certificate of the client.
+    /// Performs the handshake. Returns the stream, and the CAs that have accepted the certificate of the client.
     async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         mut socket: S,
@@ -239,6 +243,7 @@ impl Acceptor {
             Some(hello) => hello.server_name.clone(),
             None => accepted.client_hello().server_name().unwrap_or_default().to_owned(),
         };
+
         let credentials = match self.credentials.read().await {
             Ok(credentials) => credentials,
             Err(error) => {
@@ -248,6 +253,7 @@ impl Acceptor {
                 return Err(error);
             }
         };
+
         let verifier = credentials.trust.clone().map(|trust| Arc::new(Verifier::new(trust, String::new())));
         let config = self.config(&accepted.client_hello(), masked.as_ref(), &credentials, verifier.clone());
         let config = config.map_err(|error| tls_text(&error))?;
@@ -255,13 +261,16 @@ impl Acceptor {
         let result = timeout_at(start + timeout, handshake).await.map_err(|_| timed_out())?;
         let stream = result.map_err(|error| {
             if let Some(refusal) = verifier.and_then(|verifier| verifier.take_refusal()) {
-                refusal.names.iter().for_each(|names| rejected.set_names(names));
+                if let Some(names) = &refusal.names {
+                    rejected.set_names(names);
+                }
                 return refusal.error;
             }
             let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
             let text = inner.and_then(|inner| client_hello::describe(inner, &received));
             text.map_or_else(|| Error::from(&error), Error::new)
         })?;
+
         // rustls does not verify the certificate of a resumed session again. The certificate or its CA may have expired
         // since.
         let (_, connection) = stream.get_ref();
@@ -287,12 +296,14 @@ impl Acceptor {
         let parsed = parse(leaf).map_err(|error| error.to_string())?;
         let names = Names::from_certificate(&parsed);
         rejected.set_names(&names);
+
         if self.role == Role::Peer
             && !self.files.skip_client_san_verification
             && let Some(remote) = remote
         {
             Box::pin(address::check(&names, remote.ip())).await?;
         }
+
         let mut registration = None;
         if let Some(recheck) = &self.recheck {
             // Go's notation for an unnamed Unix socket is `@`.
@@ -315,6 +326,7 @@ impl Acceptor {
             None if has_common_group(&self.preferred_provider, client) => self.preferred_provider.clone(),
             None => self.provider.clone(),
         };
+
         let builder = ServerConfig::builder_with_provider(provider);
         let builder = builder.with_protocol_versions(self.versions)?;
         let builder = match verifier.map(|verifier| verifier as Arc<dyn ClientCertVerifier>) {
@@ -324,6 +336,7 @@ impl Acceptor {
             Some(verifier) => builder.with_client_cert_verifier(verifier),
             None => builder.with_no_client_auth(),
         };
+
         let key = Arc::new(SingleCertAndKey::from(credentials.key.clone()));
         let mut config = builder.with_cert_resolver(key);
         config.alpn_protocols = self.role.alpn_protocols();
@@ -350,9 +363,13 @@ fn timeout_error(remote: Option<SocketAddr>) -> String {
 
 /// Returns the unencrypted record of a fatal alert, for connections that are rejected before rustls handles them.
 fn alert(description: AlertDescription) -> [u8; 7] {
-    // Content type 21 (alert), version 3.1 (TLS 1.0), 16-bit length 2, level 2 (fatal), description.
-    [21, 3, 1, 0, 2, 2, description.into()]
+    // The version is 3.1 (TLS 1.0), the 16-bit length is 2, and the level is 2 (fatal).
+    [ALERT_RECORD, 3, 1, 0, 2, 2, description.into()]
 }
+
+/// Content types of TLS records.
+const ALERT_RECORD: u8 = 21;
+const HANDSHAKE_RECORD: u8 = 22;
 
 /// Bytes to read at a time until the client hello is complete.
 const HELLO_CHUNK: usize = 4096;
@@ -374,21 +391,25 @@ async fn read_client_hello<S: AsyncRead + AsyncWrite + Unpin>(
         let start = received.len();
         received.reserve(HELLO_CHUNK);
         if socket.read_buf(&mut received).await.map_err(|error| Error::from(&error))? == 0 {
-            return Err(Error::of(ErrorKind::Abandoned, "EOF"));
+            return Err(Error::eof());
         }
         if !looks_like_tls(&received) {
             return Err(Error::of(ErrorKind::NotTls, "tls: first record does not look like a TLS handshake"));
         }
+
         feed(&mut acceptor, &received[start..])?;
-        let (mut result, mut masked) = (acceptor.accept(), None);
+        let mut result = acceptor.accept();
+        let mut masked = None;
         if let Err((rustls::Error::PeerMisbehaved(PeerMisbehaved::ServerNameMustContainOneHostName), _)) =
             result
             && let Some((records, hello)) = server_name::mask(&received)
         {
             acceptor = rustls::server::Acceptor::default();
             feed(&mut acceptor, &records)?;
-            (result, masked) = (acceptor.accept(), Some(hello));
+            result = acceptor.accept();
+            masked = Some(hello);
         }
+
         match result {
             Ok(Some(accepted)) => return Ok(ReceivedHello { accepted, received, masked }),
             Ok(None) if masked.is_some() => return Err(Error::new("tls: invalid client hello")),
@@ -414,10 +435,10 @@ fn feed(acceptor: &mut rustls::server::Acceptor, mut bytes: &[u8]) -> Result<(),
     Ok(())
 }
 
-/// Returns whether the bytes can be the header of a TLS record: type (21 alert, 22 handshake), version, length.
+/// Returns whether the bytes can be the header of a TLS record: type, version and length.
 fn looks_like_tls(received: &[u8]) -> bool {
     match received {
-        [kind, major, _, _, _, ..] => matches!(kind, 21 | 22) && *major < 0x10,
+        [kind, major, _, _, _, ..] => matches!(*kind, ALERT_RECORD | HANDSHAKE_RECORD) && *major < 0x10,
         _ => true,
     }
 }

@@ -21,6 +21,7 @@ pub(crate) async fn check(names: &Names, remote: IpAddr) -> Result<(), String> {
             return checked;
         }
     }
+
     let failure = match resolves_to(&names.dns_names, remote).await {
         Ok(true) => return Ok(()),
         Ok(false) => String::new(),
@@ -41,7 +42,9 @@ async fn resolves_to(dns_names: &[String], remote: IpAddr) -> Result<bool, Strin
     if is_named(&listed) {
         return Ok(true);
     }
-    let (resolver, mut failure) = (Resolver::of_system(), None);
+
+    let resolver = Resolver::of_system();
+    let mut failure = None;
     for name in dns_names.iter().filter(|name| !name.is_empty() && !name.starts_with("*.")) {
         match resolver.addresses(name, 0).await {
             Ok(found) if found.iter().any(|address| address.ip().to_canonical() == remote) => {
@@ -51,6 +54,7 @@ async fn resolves_to(dns_names: &[String], remote: IpAddr) -> Result<bool, Strin
             Err(reason) => failure = Some(resolver.describe(name, &reason)),
         }
     }
+
     if listed.is_empty() {
         match resolver.names(remote).await {
             Ok(hosts) if is_named(&hosts) => return Ok(true),

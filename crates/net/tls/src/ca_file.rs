@@ -10,8 +10,8 @@ use crate::event::{Event, report};
 use crate::trust::{self, Trust};
 use crate::{Error, files, pem};
 
-/// The first read skips damaged blocks, as Go does. A later one keeps the previous CAs instead, because a file that was
-/// saved badly would lock out the clients of a running member.
+/// A file of trusted CAs. The first read skips damaged blocks, as Go does. A later one keeps the previous CAs instead,
+/// because a file that was saved badly would lock out the clients of a running member.
 pub(crate) struct CaFile {
     /// Empty for the CAs of the operating system.
     pub(crate) path: String,

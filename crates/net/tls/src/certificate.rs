@@ -117,6 +117,7 @@ impl Names {
             Err(_) if self.dns_names.iter().any(|pattern| matches(pattern, host)) => return Ok(()),
             Err(_) => (host, "names", self.dns_names.clone()),
         };
+
         let has_alternative_names = !self.dns_names.is_empty() || !self.ip_addresses.is_empty();
         Err(if !has_alternative_names && matches(&self.common_name, host) {
             let text = "x509: certificate relies on legacy Common Name field, use SANs instead";
@@ -143,6 +144,7 @@ fn matches(pattern: &str, host: &str) -> bool {
     if pattern.eq_ignore_ascii_case(host) {
         return !matches!(host, "" | ".");
     }
+
     let is_letter = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
     let is_label = |label: &str| !label.is_empty() && !label.starts_with('-') && label.bytes().all(is_letter);
     let host = host.strip_suffix('.').unwrap_or(host);

@@ -63,6 +63,7 @@ pub(crate) struct Hello {
     protocols: Vec<Vec<u8>>,
 }
 
+const TLS_1_0: u16 = 0x301;
 const TLS_1_2: u16 = 0x303;
 const TLS_1_3: u16 = 0x304;
 const CLIENT_HELLO: u8 = 1;
@@ -71,6 +72,9 @@ const APPLICATION_PROTOCOLS: u16 = 16;
 const SUPPORTED_VERSIONS: u16 = 43;
 const KEY_SHARE: u16 = 51;
 const SERVER_NAME_BYTES_MAX: usize = 255;
+const RECORD_HEADER_BYTES: usize = 5;
+const MESSAGE_HEADER_BYTES: usize = 4;
+const RANDOM_BYTES: usize = 32;
 
 impl Hello {
     /// Parses the records of a client hello (RFC 8446, section 4.1.2).
@@ -86,12 +90,13 @@ impl Hello {
     /// Parses the handshake message at the start of `bytes`. Returns `None` if it is not a client hello.
     pub(crate) fn parse_message(bytes: &[u8]) -> Option<Hello> {
         let mut message = Reader(bytes);
-        message.take(4).filter(|header| header[0] == CLIENT_HELLO)?;
+        message.take(MESSAGE_HEADER_BYTES).filter(|header| header[0] == CLIENT_HELLO)?;
         let newest = message.u16()?;
-        message.take(32)?;
-        message.vector8()?;
+        let _random = message.take(RANDOM_BYTES)?;
+        let _session_id = message.vector8()?;
         let mut hello = Hello { cipher_suites: numbers(message.vector16()?), ..Hello::default() };
-        message.vector8()?;
+        let _compression_methods = message.vector8()?;
+
         let mut extensions = Reader(message.vector16().unwrap_or_default());
         let end = bytes.len() - message.0.len();
         while let Some(kind) = extensions.u16() {
@@ -106,20 +111,25 @@ impl Hello {
                 }
                 KEY_SHARE => {
                     let mut shares = Reader(body.vector16()?);
-                    hello
-                        .key_shares
-                        .extend(std::iter::from_fn(|| shares.u16().filter(|_| shares.vector16().is_some())));
+                    while let Some(group) = shares.u16()
+                        && let Some(_key) = shares.vector16()
+                    {
+                        hello.key_shares.push(group);
+                    }
                 }
                 SUPPORTED_VERSIONS => hello.versions = numbers(body.vector8()?),
                 APPLICATION_PROTOCOLS => {
                     let mut names = Reader(body.vector16()?);
-                    hello.protocols.extend(std::iter::from_fn(|| names.vector8().map(<[u8]>::to_vec)));
+                    while let Some(name) = names.vector8() {
+                        hello.protocols.push(name.to_vec());
+                    }
                 }
                 _ => {}
             }
         }
+
         if hello.versions.is_empty() {
-            hello.versions = (0x301..=newest.min(TLS_1_2)).rev().collect();
+            hello.versions = (TLS_1_0..=newest.min(TLS_1_2)).rev().collect();
         }
         Some(hello)
     }
@@ -130,7 +140,7 @@ pub(crate) fn message_offsets(records: &[u8]) -> impl Iterator<Item = usize> {
     let mut end = 0;
     let contents = std::iter::from_fn(move || {
         let [_, _, _, high, low, ..] = records[end..] else { return None };
-        let start = end + 5;
+        let start = end + RECORD_HEADER_BYTES;
         end = records.len().min(start + usize::from(u16::from_be_bytes([high, low])));
         Some(start..end)
     });

@@ -68,9 +68,11 @@ impl Connector {
         let allowed = AllowList::new(&files.allowed_cn, &files.allowed_hostname)?;
         let cas = CaFile::new(&files.ca_file, allowed, provider.clone());
         let identity = {
-            let (files, cas) = (files.clone(), cas.clone());
+            let files = files.clone();
+            let cas = cas.clone();
             move || Identity::load(&files, &cas).map(Arc::new)
         };
+
         let connector = Connector {
             files: files.clone(),
             provider,
@@ -81,6 +83,7 @@ impl Connector {
             recheck: None,
             is_anonymous: false,
         };
+
         connector.identity.get()?;
         Ok(connector)
     }
@@ -115,24 +118,28 @@ impl Connector {
         host: &str,
     ) -> Result<ClientStream<S>, Error> {
         let identity = self.identity.read().await?;
-        if let Some(leaf) =
-            identity.key.as_ref().and_then(|key| key.cert.first()).filter(|_| self.is_anonymous)
+        if self.is_anonymous
+            && let Some(leaf) = identity.key.as_ref().and_then(|key| key.cert.first())
         {
-            let (name, file) = (crate::certificate::common_name_of(leaf)?, &self.files.cert_file);
+            let name = crate::certificate::common_name_of(leaf)?;
+            let file = &self.files.cert_file;
             if !name.is_empty() {
                 return Err(Error::new(format!("cert has non empty Common Name ({name}): {file}")));
             }
         }
+
         let host = self.files.server_name.as_deref().filter(|name| !name.is_empty()).unwrap_or(host);
         let verifier = identity.trust.clone().map(|trust| Arc::new(Verifier::new(trust, host.to_owned())));
         let config =
             self.config(&identity, verifier.clone()).map_err(|error| Error::new(tls_text(&error)))?;
+
         let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
         let stream = connector.connect(sni_name(host), socket).await;
         let stream = stream.map_err(|error| match verifier.and_then(|verifier| verifier.take_refusal()) {
             Some(refusal) => refusal.error,
             None => Error::from(&error),
         })?;
+
         let mut registration = None;
         if let Some(recheck) = &self.recheck {
             let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
@@ -151,6 +158,7 @@ impl Connector {
             Some(verifier) => verifier,
             None => Arc::new(AnyServer(algorithms)),
         };
+
         let builder = ClientConfig::builder_with_provider(self.provider.clone());
         let builder = builder.with_protocol_versions(self.versions)?;
         let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
@@ -158,6 +166,7 @@ impl Connector {
             Some(key) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))),
             None => builder.with_no_client_auth(),
         };
+
         config.alpn_protocols = self.alpn.clone();
         config.resumption = Resumption::disabled();
         Ok(config)

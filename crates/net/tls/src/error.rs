@@ -11,6 +11,8 @@ pub struct Error {
     kind: ErrorKind,
     text: String,
     files: Option<Box<str>>,
+    /// Whether the other side has closed the connection.
+    is_eof: bool,
 }
 
 /// The errors that callers distinguish.
@@ -69,7 +71,16 @@ impl Error {
 
     /// Creates an error of this kind.
     pub fn of(kind: ErrorKind, text: impl Into<String>) -> Error {
-        Error { kind, text: text.into(), files: None }
+        Error { kind, text: text.into(), files: None, is_eof: false }
+    }
+
+    /// Returns the error for a connection that the other side has closed.
+    pub(crate) fn eof() -> Error {
+        Error { is_eof: true, ..Error::of(ErrorKind::Abandoned, "EOF") }
+    }
+
+    pub(crate) fn is_eof(&self) -> bool {
+        self.is_eof
     }
 
     pub(crate) fn in_files(self, files: String) -> Error {
@@ -106,6 +117,7 @@ impl From<&io::Error> for Error {
                 ErrorKind::NotTls
             }
             Some(_) => ErrorKind::Other,
+            None if error.kind() == io::ErrorKind::UnexpectedEof => return Error::eof(),
             None => ErrorKind::Abandoned,
         };
         Error::of(kind, error_text(error))

@@ -1,4 +1,4 @@
-//! Tells the log what a change of a file has caused. This crate has no logger of its own.
+//! Reports what a change of a file has caused. This crate has no logger of its own.
 
 use std::sync::OnceLock;
 

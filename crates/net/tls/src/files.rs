@@ -1,11 +1,12 @@
 //! Certificate files, which are read again when they change.
 
+use std::fmt;
 use std::sync::Arc;
 
-use crate::{Error, pem};
+use crate::{Error, pem, redact_pkcs11_pin};
 
 /// Certificate files of a member for connections with clients or with peers. The fields are named like etcd's flags.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub struct Files {
     /// Certificate chain of the listeners, leaf first.
     pub cert_file: String,
@@ -30,6 +31,24 @@ pub struct Files {
     pub skip_client_san_verification: bool,
 }
 
+/// Omits the PIN that the URI of a key may contain.
+impl fmt::Debug for Files {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Files")
+            .field("cert_file", &self.cert_file)
+            .field("key_file", &redact_pkcs11_pin(&self.key_file))
+            .field("client_cert_file", &self.client_cert_file)
+            .field("client_key_file", &redact_pkcs11_pin(&self.client_key_file))
+            .field("trusted_ca_file", &self.trusted_ca_file)
+            .field("crl_file", &self.crl_file)
+            .field("client_cert_auth", &self.client_cert_auth)
+            .field("allowed_cn", &self.allowed_cn)
+            .field("allowed_hostname", &self.allowed_hostname)
+            .field("skip_client_san_verification", &self.skip_client_san_verification)
+            .finish()
+    }
+}
+
 impl Files {
     /// Returns whether neither a certificate nor a key is configured.
     pub fn is_empty(&self) -> bool {
@@ -48,7 +67,7 @@ impl Files {
 }
 
 /// Certificate files and names for outgoing connections.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub struct ClientFiles {
     /// CA certificates for verifying the server; those of the operating system if empty.
     pub ca_file: String,
@@ -65,6 +84,21 @@ pub struct ClientFiles {
     /// Allowed host names and IP addresses. The server's certificate must be valid for at least one of them. An empty
     /// list allows all.
     pub allowed_hostname: Vec<String>,
+}
+
+/// Omits the PIN that the URI of a key may contain.
+impl fmt::Debug for ClientFiles {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ClientFiles")
+            .field("ca_file", &self.ca_file)
+            .field("cert_file", &self.cert_file)
+            .field("key_file", &redact_pkcs11_pin(&self.key_file))
+            .field("skip_verify", &self.skip_verify)
+            .field("server_name", &self.server_name)
+            .field("allowed_cn", &self.allowed_cn)
+            .field("allowed_hostname", &self.allowed_hostname)
+            .finish()
+    }
 }
 
 impl From<&Files> for ClientFiles {

@@ -37,10 +37,12 @@ pub fn generate_self_signed(dir: &Path, hosts: &[String], years: u32) -> Result<
     if years == 0 {
         return Err(Error::new("selfSignedCertValidity is invalid,it should be greater than 0"));
     }
+
     let path =
         |name: &str| std::path::absolute(dir.join(name)).map(|path| path.to_string_lossy().into_owned());
     let io = |error| open_error(&dir.display().to_string(), &error);
-    let (cert_file, key_file) = (path("cert.pem").map_err(io)?, path("key.pem").map_err(io)?);
+    let cert_file = path("cert.pem").map_err(io)?;
+    let key_file = path("key.pem").map_err(io)?;
     let files = Files {
         client_cert_file: cert_file.clone(),
         client_key_file: key_file.clone(),
@@ -48,11 +50,13 @@ pub fn generate_self_signed(dir: &Path, hosts: &[String], years: u32) -> Result<
         key_file,
         ..Files::default()
     };
+
     let is_valid = expiry::first_expiry(&files.cert_file).is_some_and(|end| end > SystemTime::now());
     // A previous renewal may have failed after it had written the certificate, and left the old key.
     if is_valid && crate::pem::key_pair(&files.cert_file, &files.key_file).is_ok() {
         return Ok(SelfSignedCert { files, new_cert_expiry: None });
     }
+
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(io)?;
     let (certificate, key, end) = self_signed(hosts, years)?;
     write(&files.cert_file, 0o666, &pem::Pem::new("CERTIFICATE", certificate))?;
@@ -66,8 +70,10 @@ fn self_signed(hosts: &[String], years: u32) -> Result<(Vec<u8>, Vec<u8>, System
     let key = KeyPair::generate_for(&PKCS_ECDSA_P521_SHA512).map_err(failed)?;
     let now = SystemTime::now();
     let end = now + std::time::Duration::from_secs(u64::from(years) * 365 * 24 * 60 * 60);
+
     let mut params = CertificateParams::default();
-    (params.not_before, params.not_after) = (now.into(), end.into());
+    params.not_before = now.into();
+    params.not_after = end.into();
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::OrganizationName, "etcd");
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -79,6 +85,7 @@ fn self_signed(hosts: &[String], years: u32) -> Result<(Vec<u8>, Vec<u8>, System
         Err(_) => Ok(SanType::DnsName(host.as_str().try_into()?)),
     });
     params.subject_alt_names = names.collect::<Result<_, _>>().map_err(failed)?;
+
     let certificate = params.self_signed(&key).map_err(failed)?;
     let pair = EcdsaKeyPair::from_pkcs8(&ECDSA_P521_SHA512_ASN1_SIGNING, key.serialized_der());
     let sec1 = pair.ok().and_then(|pair| pair.private_key().as_der().ok());

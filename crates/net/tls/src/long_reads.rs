@@ -1,4 +1,4 @@
-//! A socket that is read in long pieces. rustls asks for only 4 KiB at a time, which is less than a pod of Kubernetes.
+//! A socket that is read in long pieces. rustls asks for only 4 KiB at a time, which is less than a Kubernetes Pod object.
 
 use std::cell::Cell;
 use std::io::{self, IoSlice};

@@ -41,12 +41,15 @@ pub(crate) fn key_pair(cert_file: &str, key_file: &str) -> Result<Arc<CertifiedK
         let text = format!("KeyFile and CertFile must both be present[key: {key_file}, cert: {cert_file}]");
         return Err(Error::of(ErrorKind::IncompletePair, text));
     }
+
     if key_file.starts_with(PKCS11) {
         let chain = certificates(cert_file)?;
         let key = token_key(key_file, &chain[0])?;
         return Ok(Arc::new(CertifiedKey::new(chain, key)));
     }
-    let (cert_pem, key_pem) = (files::read(cert_file)?, files::read(key_file)?);
+
+    let cert_pem = files::read(cert_file)?;
+    let key_pem = files::read(key_file)?;
     let chain = chain(&valid_blocks(&cert_pem))
         .map_err(|error| error.in_files(format!("the certificate {cert_file}")))?;
     let key = private_key(valid_blocks(&key_pem), &chain[0], key_file).map_err(|error| {
@@ -98,7 +101,8 @@ pub(crate) fn certificates(path: &str) -> Result<Vec<CertificateDer<'static>>, E
 /// Returns the PEM blocks of a file, with `None` for each damaged or truncated one. Skips text between blocks.
 fn blocks(file: &[u8]) -> impl Iterator<Item = Option<pem::Pem>> {
     // If the file was truncated, its last line may be an incomplete BEGIN line.
-    let begins_block = |line: &[u8]| line.starts_with(BEGIN) || !line.is_empty() && BEGIN.starts_with(line);
+    let begins_block = |line: &[u8]| line.starts_with(BEGIN) || (!line.is_empty() && BEGIN.starts_with(line));
+
     let mut end = 0;
     let lines = file.split_inclusive(|byte| *byte == b'\n').map(move |line| {
         end += line.len();
@@ -145,21 +149,23 @@ fn chain(blocks: &[pem::Pem]) -> Result<Vec<CertificateDer<'static>>, Error> {
     if !chain.is_empty() {
         return Ok(chain);
     }
-    Err(Error::new(match blocks {
+
+    let text = match blocks {
         [] => {
             return Err(Error::of(ErrorKind::NoPem, "tls: failed to find any PEM data in certificate input"));
         }
         [only] if only.tag().ends_with(PRIVATE_KEY) => {
             "tls: failed to find certificate PEM data in certificate input, but did find a private key; \
              PEM inputs may have been switched"
-                .into()
+                .to_owned()
         }
         _ => format!(
             "tls: failed to find \"CERTIFICATE\" PEM block in certificate input after skipping PEM blocks of the \
              following types: [{}]",
             tags(blocks)
         ),
-    }))
+    };
+    Err(Error::new(text))
 }
 
 fn private_key(
@@ -181,15 +187,18 @@ fn private_key(
             ),
         }));
     };
+
     Certificate::decode(leaf)?;
     let certificate = parse(leaf)?;
     let public_key = certificate.public_key();
     check_key_length(&certificate, path)?;
+
     let key = parse_key(block.contents()).ok_or_else(|| Error::new("tls: failed to parse private key"))?;
     let spki = key.public_key().ok_or_else(|| Error::new("tls: unknown public key algorithm"))?;
     if spki.as_ref() == public_key.raw {
         return Ok(key);
     }
+
     let same_type = SubjectPublicKeyInfo::from_der(spki.as_ref())
         .is_ok_and(|(_, key_info)| key_info.algorithm.algorithm == public_key.algorithm.algorithm);
     Err(Error::of(

@@ -47,10 +47,12 @@ pub(crate) fn private_key(uri: &str, leaf: &CertificateDer<'_>) -> Result<Arc<dy
         }
         _ => return Err(Error::new("a key in a PKCS #11 token must be an RSA, P-256 or P-384 key")),
     };
+
     let uri = Uri::parse(uri)?;
     pem::check_key_length(&certificate, &uri.to_string())?;
     let module = load(&uri.module)?;
     let token = Arc::new(Token { uri, module, sessions: Mutex::default() });
+
     let spki = SubjectPublicKeyInfoDer::from(certificate.public_key().raw.to_vec());
     let probe = b"balsa: is this the key of the certificate?";
     let signature = TokenSigner { token: token.clone(), scheme: schemes[0] }.signature(probe)?;
@@ -69,10 +71,12 @@ fn load(path: &str) -> Result<Pkcs11, Error> {
             "a static program cannot load the PKCS #11 module {path}; install the .deb or the rpm"
         )));
     }
+
     let mut modules = MODULES.lock();
     if let Some((_, module)) = modules.iter().find(|(known, _)| known == path) {
         return Ok(module.clone());
     }
+
     let module = Pkcs11::new(path).map_err(|error| {
         Error::new(format!(
             "cannot load the PKCS #11 module {path}: {error}; install it, or correct module-path= in the key's URI"
@@ -104,6 +108,7 @@ impl Uri {
         // Errors do not contain the URI, because it may contain the PIN.
         let wrong =
             |reason: &str| Error::new(format!("the pkcs11: URI of the private key is wrong: {reason}"));
+
         let mut uri = Uri::default();
         let attributes = text.strip_prefix(pem::PKCS11).unwrap_or_default().split([';', '?', '&']);
         for attribute in attributes.filter(|attribute| !attribute.is_empty()) {
@@ -134,6 +139,7 @@ impl Uri {
                 }
             }
         }
+
         if uri.module.is_empty() {
             return Err(wrong("add module-path= with the path of the module's library"));
         }
@@ -205,6 +211,7 @@ impl Token {
             self.sessions.lock().push((session, key));
             return Ok(signature);
         }
+
         self.sessions.lock().clear();
         let (session, key) = self.open()?;
         let signature = session.sign(mechanism, key, data).map_err(|error| self.module_error(&error))?;
@@ -217,11 +224,13 @@ impl Token {
             Ok(()) | Err(Failed(RvError::CryptokiAlreadyInitialized, _)) => {}
             Err(error) => return Err(self.module_error(&error)),
         }
+
         let (slot, serial) = self.slot()?;
         let session = self.module.open_ro_session(slot).map_err(|error| self.module_error(&error))?;
         if let Some(pin) = self.uri.pin()? {
             self.log_in(&session, (serial, pin))?;
         }
+
         let mut wanted = vec![Attribute::Class(ObjectClass::PRIVATE_KEY)];
         wanted.extend(self.uri.object.as_ref().map(|label| Attribute::Label(label.as_bytes().to_vec())));
         wanted.extend(self.uri.id.clone().map(Attribute::Id));
@@ -254,8 +263,10 @@ impl Token {
             }
             others.push(token.label().to_owned());
         }
+
         let others = if others.is_empty() { "none".to_owned() } else { others.join(", ") };
-        let (uri, module) = (&self.uri, &self.uri.module);
+        let uri = &self.uri;
+        let module = &self.uri.module;
         Err(Error::new(format!(
             "{uri}: {module} has no such token; connect it, or correct token= (tokens there are: {others})"
         )))
@@ -328,6 +339,7 @@ impl TokenSigner {
         };
         let hash = digest(algorithm, message);
         let hash = hash.as_ref();
+
         match self.scheme {
             ECDSA_NISTP256_SHA256 | ECDSA_NISTP384_SHA384 => {
                 self.token.sign(&Mechanism::Ecdsa, hash).map(|numbers| ecdsa_der(&numbers))
@@ -359,6 +371,9 @@ impl Signer for TokenSigner {
 
 /// Encodes an ECDSA signature in DER, as TLS requires. Modules return its two numbers without encoding.
 fn ecdsa_der(numbers: &[u8]) -> Vec<u8> {
+    const INTEGER: u8 = 0x02;
+    const SEQUENCE: u8 = 0x30;
+
     let (r, s) = numbers.split_at(numbers.len() / 2);
     let mut integers = Vec::new();
     for number in [r, s] {
@@ -366,11 +381,11 @@ fn ecdsa_der(numbers: &[u8]) -> Vec<u8> {
         // Integers are signed, so a zero byte precedes a first byte with the highest bit set.
         let sign: &[u8] = if number.get(zeros).is_none_or(|byte| byte & 0x80 != 0) { &[0] } else { &[] };
         let digits = [sign, &number[zeros..]].concat();
-        // Numbers of P-384 have 48 bytes.
-        integers.extend([2, digits.len() as u8]);
+        // Numbers of P-384 have 48 bytes, so each length fits into one byte.
+        integers.extend([INTEGER, digits.len() as u8]);
         integers.extend(digits);
     }
-    [&[48, integers.len() as u8][..], &integers].concat()
+    [&[SEQUENCE, integers.len() as u8][..], &integers].concat()
 }
 
 #[cfg(test)]

@@ -68,15 +68,18 @@ impl Recheck {
         if crl_file.is_empty() && cas.path.is_empty() {
             return Ok(None);
         }
+
         let paths = [crl_file.to_owned(), cas.path.clone()];
         let read_list = {
-            let (crl_file, cas) = (crl_file.to_owned(), cas.clone());
+            let crl_file = crl_file.to_owned();
+            let cas = cas.clone();
             move || RevokedSerials::read(&crl_file, &cas).map(Arc::new)
         };
         let read_cas = {
             let cas = cas.clone();
             move || cas.read()
         };
+
         let recheck = Arc::new(Recheck {
             crl_file: crl_file.to_owned(),
             revoked: (!crl_file.is_empty()).then(|| reloadable(&paths, read_list)),
@@ -113,10 +116,12 @@ impl Recheck {
         let chain: Arc<[Link]> = chain.iter().map(Link::of).collect::<Result<_, Error>>()?;
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let (close, closed) = oneshot::channel();
+
         // The connection is registered before the list is read, so that it cannot miss a change in between.
         let connection = Connection { remote, chain: chain.clone(), opened: UnixTime::now(), trust, close };
         self.connections.lock().insert(id, connection);
         let registration = Registration { recheck: self.clone(), id, closed, error: None };
+
         if let Some(revoked) = &self.revoked {
             revoked.read().await?.check(&chain)?;
         }

@@ -24,7 +24,8 @@ pub(crate) struct Link {
 impl Link {
     pub(crate) fn of(der: &CertificateDer<'_>) -> Result<Link, Error> {
         let certificate = parse(der)?;
-        let (serial, issuer) = (certificate.serial.to_bytes_be(), certificate.issuer().as_raw().to_vec());
+        let serial = certificate.serial.to_bytes_be();
+        let issuer = certificate.issuer().as_raw().to_vec();
         Ok(Link { serial, issuer, der: der[..].into() })
     }
 
@@ -86,13 +87,20 @@ impl RevokedSerials {
         let decoded = |der: &CertificateDer<'_>| Some((Certificate::decode(der).ok()?, Link::of(der).ok()?));
         let mut rest: Vec<_> = trusted.iter().filter_map(decoded).collect();
         rest.retain(|(ca, link)| ca.subject != link.issuer);
-        while let Some((at, serial)) = rest.iter().enumerate().find_map(|(at, (_, link))| {
+
+        while let Some((at, serial)) = self.find_revoked_authority(&rest) {
+            self.authorities.push((rest.swap_remove(at).0, serial));
+        }
+    }
+
+    /// Returns the index of a CA that is on the list of its issuer, or whose issuer is revoked, and the serial number
+    /// that is on the list.
+    fn find_revoked_authority(&self, candidates: &[(Certificate, Link)]) -> Option<(usize, Vec<u8>)> {
+        candidates.iter().enumerate().find_map(|(at, (_, link))| {
             let mut own_lists = self.lists.iter().filter(|(issuer, _)| *issuer == link.issuer);
             let listed = own_lists.find_map(|(_, serials)| serials.get(&link.serial));
             Some((at, listed.or_else(|| self.revoked_issuer(link))?.clone()))
-        }) {
-            self.authorities.push((rest.swap_remove(at).0, serial));
-        }
+        })
     }
 
     fn revoked_issuer(&self, link: &Link) -> Option<&Vec<u8>> {

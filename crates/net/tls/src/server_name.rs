@@ -53,6 +53,7 @@ pub(crate) fn provider(provider: &CryptoProvider, hello: &Hello) -> Arc<CryptoPr
     let mut provider = provider.clone();
     let restoring = |suite: &SupportedCipherSuite| SUITES.iter().find(|own| own.suite() == suite.suite());
     provider.cipher_suites = provider.cipher_suites.iter().filter_map(restoring).copied().collect();
+
     // With TLS 1.3, a group without a key share would require a second client hello.
     let mut shared = provider.kx_groups.clone();
     shared.retain(|group| hello.key_shares.contains(&group.name().into()));

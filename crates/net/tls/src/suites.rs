@@ -84,6 +84,7 @@ impl Protocols {
         provider.cipher_suites = ALL_SUITES.iter().copied().filter(|suite| self.allows(suite)).collect();
         provider.cipher_suites.sort_by_key(|suite| preference(suite.suite()));
         provider.kx_groups = [&FAST_GROUPS[..], &SLOW_GROUPS].concat();
+
         if self.max_version == "TLS1.2" && provider.cipher_suites.iter().all(|suite| suite.tls13().is_some())
         {
             return Err(Error::new(format!(

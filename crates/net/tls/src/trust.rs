@@ -37,6 +37,7 @@ impl Trust {
                  an RSA key of at least 2048 bits"
             )));
         }
+
         // The operating system has too many CAs to send their names.
         let named = if ca_file.is_empty() { &[] } else { authorities };
         let subjects = named.iter().map(|ca| ca.subject.clone().into()).collect();
@@ -68,9 +69,11 @@ impl Trust {
         };
         let leaf = decode(leaf)?;
         let intermediates = Pool::new(intermediates.iter().map(decode).collect::<Result<_, _>>()?);
+
         leaf.key.check_supported().map_err(Invalid::other)?;
         let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
         chain::verify(&leaf, &intermediates, &self.trusted, host, usage, now)?;
+
         if !self.allowed.allows(&leaf.names) {
             let refusal = Refusal::bad_certificate("client certificate authentication failed".into());
             return Err(Refusal { names: Some(Box::new(leaf.names)), ..refusal });
@@ -78,8 +81,8 @@ impl Trust {
         Ok(leaf.names)
     }
 
-    /// Verifies the chain of a connection that other CAs have accepted at the time `opened`. An expiry ends no connection,
-    /// and a renewed CA may not have been valid then.
+    /// Verifies the chain of a connection that other CAs have accepted at the time `opened`. The error for an expired
+    /// certificate is ignored: an expiry ends no connection, and a renewed CA may not have been valid at that time.
     pub(crate) fn check_again(
         &self,
         chain: &[CertificateDer<'_>],

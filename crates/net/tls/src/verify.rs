@@ -70,7 +70,11 @@ impl Verifier {
     ) -> Result<(), rustls::Error> {
         let host = (usage == Usage::Server).then_some(self.host.as_str());
         let checked = self.trust.check(leaf, intermediates, host, usage, now);
-        checked.map(drop).map_err(|refusal| self.refused.lock().insert(refusal).alert().into())
+        let Err(refusal) = checked else { return Ok(()) };
+
+        let alert = refusal.alert();
+        *self.refused.lock() = Some(refusal);
+        Err(alert.into())
     }
 }
 

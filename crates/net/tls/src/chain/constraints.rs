@@ -80,6 +80,7 @@ impl NameConstraints {
             [(CONSTRUCTED_1, excluded)] => (&[], excluded),
             _ => return None,
         };
+
         let decode =
             |list| der::sequences(list)?.into_iter().map(Subtree::decode).collect::<Option<Vec<_>>>();
         let constraints = NameConstraints { permitted: decode(permitted)?, excluded: decode(excluded)? };
@@ -100,11 +101,13 @@ impl NameConstraints {
         {
             return Err(format!("x509: cannot parse dnsName {domain:?}"));
         }
+
         let has_type = |subtree: &&Subtree| subtree.tag == name.tag();
         let mut permitted = self.permitted.iter().filter(has_type).peekable();
         if permitted.peek().is_some() && !permitted.any(|subtree| subtree.base.contains(name)) {
             return Err(format!("{name} is not permitted by any constraint"));
         }
+
         let mut excluded = self.excluded.iter().filter(has_type).map(|subtree| &subtree.base);
         match excluded.find(|base| base.contains(name) || base.overlaps_wildcard(name)) {
             Some(base) => Err(format!("{name} is excluded by constraint {:?}", base.to_string())),
@@ -119,7 +122,8 @@ impl Subtree {
         let base = match tag {
             IP => {
                 let (address, mask) = base.split_at(base.len() / 2);
-                let (address, mask) = (ip_address(address)?, left_aligned(ip_address(mask)?));
+                let address = ip_address(address)?;
+                let mask = left_aligned(ip_address(mask)?);
                 let prefix_bits = mask.leading_ones();
                 (prefix_bits == mask.count_ones()).then_some(Base::Network { address, prefix_bits })?
             }

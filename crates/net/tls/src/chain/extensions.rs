@@ -76,6 +76,7 @@ impl Extensions {
                     "x509: certificate contains duplicate extension with OID {id:?}"
                 )));
             }
+
             let Some((_, name)) = KNOWN.iter().find(|(known, _)| *known == id) else {
                 extensions.has_unknown_critical |= extension.critical;
                 continue;
@@ -102,7 +103,9 @@ impl Extensions {
             }
             (_, ParsedExtension::ExtendedKeyUsage(usage)) => {
                 let listed = der::elements(contents()?)?;
-                listed.iter().all(|(tag, _)| *tag == OID).then_some(())?;
+                if listed.iter().any(|(tag, _)| *tag != OID) {
+                    return None;
+                }
                 // An empty list forbids nothing either.
                 if !listed.is_empty() {
                     self.forbidden_usages = forbidden_usages(usage);
@@ -117,7 +120,10 @@ impl Extensions {
             }
             (POLICIES, _) => {
                 for policy in der::sequences(contents()?)? {
-                    self.policies.asserted.insert(der::first(policy, OID)?.to_vec()).then_some(())?;
+                    let is_new = self.policies.asserted.insert(der::first(policy, OID)?.to_vec());
+                    if !is_new {
+                        return None;
+                    }
                 }
             }
             (POLICY_MAPPINGS, _) => {

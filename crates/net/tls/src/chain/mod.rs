@@ -80,10 +80,12 @@ impl Certificate {
             [0x80..=0xff, ..] => return Err(Error::new("x509: negative serial number")),
             _ => {}
         }
+
         let is_text = |attribute: &AttributeTypeAndValue<'_>| attribute_text(attribute).is_some();
         if !parsed.subject().iter_attributes().chain(parsed.issuer().iter_attributes()).all(is_text) {
             return Err(Error::new("x509: invalid RDNSequence: invalid attribute value"));
         }
+
         let names = Names::from_certificate(&parsed);
         let label = Some(names.common_name.clone())
             .filter(|name| !name.is_empty())
@@ -125,7 +127,8 @@ impl Certificate {
             _ if now > self.not_after => ("after", self.not_after),
             _ => return Ok(()),
         };
-        let (now, limit) = (rfc3339(now), rfc3339(limit));
+        let now = rfc3339(now);
+        let limit = rfc3339(limit);
         Err(Invalid(
             Defect::Expired,
             format!(
@@ -194,6 +197,7 @@ pub(crate) fn verify(
     if let Some(host) = host {
         leaf.names.check_host(host)?;
     }
+
     let mut search = Search {
         intermediates,
         trusted,
@@ -203,6 +207,7 @@ pub(crate) fn verify(
         comparisons_left: constraints::COMPARISONS_MAX,
         refused: RefusedPaths::default(),
     };
+
     let found = match trusted.0.iter().any(|certificate| certificate.der == leaf.der) {
         true => search.check_path(&[leaf]),
         false => search.extend(&[], leaf),
@@ -228,13 +233,15 @@ impl<'a> Search<'a> {
         let path = [below, &[child]].concat();
         let trusted = self.trusted.issuers_of(child).into_iter().map(|issuer| (issuer, true));
         let intermediates = self.intermediates.issuers_of(child).into_iter().map(|issuer| (issuer, false));
-        let (mut failure, mut hint) = (None, None);
+        let mut failure = None;
+        let mut hint = None;
         for (issuer, is_trusted) in trusted.chain(intermediates) {
             self.issuers_left = self.issuers_left.checked_sub(1).ok_or_else(|| {
                 Invalid::other(
                     "x509: signature check attempts limit reached while verifying certificate chain".into(),
                 )
             })?;
+
             if issuer.key == PublicKey::Unsupported || path.iter().any(|used| used.has_same_holder(issuer)) {
                 continue;
             }
@@ -271,6 +278,7 @@ impl<'a> Search<'a> {
                 "x509: certificate is not authorized to sign other certificates".into(),
             ));
         }
+
         let intermediates = path.len() - 1;
         if issuer.extensions.intermediates_max.is_some_and(|max| intermediates > max as usize) {
             return Err(Invalid::other("x509: too many intermediates for path length constraint".into()));

@@ -69,13 +69,19 @@ pub(super) fn mailbox(address: &str) -> Option<(String, String)> {
     loop {
         match rest.next()? {
             '\\' => local.push(rest.next()?),
-            '"' if is_quoted => break (rest.next()? == '@').then_some(())?,
+            '"' if is_quoted => {
+                if rest.next()? != '@' {
+                    return None;
+                }
+                break;
+            }
             '@' if !is_quoted => break,
             '\0' | '\t' | '\n' | '\r' => return None,
             letter if is_quoted || is_alphanumeric_or(letter, "!#$%&'*+-/=?^_`{|}~.") => local.push(letter),
             _ => return None,
         }
     }
+
     let has_empty_atom = !is_quoted && local.split('.').any(str::is_empty);
     (!has_empty_atom && is_domain(rest.as_str())).then(|| (local, rest.as_str().to_ascii_lowercase()))
 }
@@ -87,6 +93,7 @@ pub(super) fn uri_host(uri: &str) -> Option<&str> {
     if uri.contains(|letter: char| letter.is_ascii_control()) || !has_valid_escapes(fragment) {
         return None;
     }
+
     let uri = uri.split_once('?').map_or(uri, |(before, _)| before);
     let rest = match uri.split_once(':') {
         Some((scheme, rest)) if !scheme.contains('/') => {
@@ -99,6 +106,7 @@ pub(super) fn uri_host(uri: &str) -> Option<&str> {
         }
         _ => uri,
     };
+
     let authority = rest.strip_prefix("//").and_then(|rest| rest.split('/').next()).unwrap_or_default();
     let (user, address) = authority.rsplit_once('@').unwrap_or(("", authority));
     let (host, port) = address.rsplit_once(':').filter(|_| !address.ends_with(']')).unwrap_or((address, ""));

@@ -29,17 +29,22 @@ pub(super) struct Policies {
 pub(super) fn are_valid(path: &[&Certificate]) -> bool {
     let [leaf, intermediates @ .., _trusted] = path else { return true };
     let mut valid = HashSet::from([ANY]);
-    let (mut until_explicit, mut until_no_mapping, mut until_no_any) = (u32::MAX, u32::MAX, u32::MAX);
+    let mut until_explicit = u32::MAX;
+    let mut until_no_mapping = u32::MAX;
+    let mut until_no_any = u32::MAX;
     let mut all_have_policies = true;
+
     for ca in intermediates.iter().rev() {
         let policies = &ca.extensions.policies;
         let is_self_issued = ca.subject == ca.issuer;
         valid = policies.narrow(&valid, until_no_any > 0 || is_self_issued);
         all_have_policies &= !policies.asserted.is_empty();
+
         let maps_any = policies.mappings.iter().any(|(from, to)| from == ANY || to == ANY);
         if maps_any && all_have_policies && until_no_mapping > 0 {
             return false;
         }
+
         valid = policies.translate(&valid, until_no_mapping > 0);
         let count_down = |left: u32, limit: Option<u32>| {
             left.saturating_sub(u32::from(!is_self_issued)).min(limit.unwrap_or(u32::MAX))
@@ -48,6 +53,7 @@ pub(super) fn are_valid(path: &[&Certificate]) -> bool {
         until_no_mapping = count_down(until_no_mapping, policies.inhibit_mapping);
         until_no_any = count_down(until_no_any, policies.inhibit_any);
     }
+
     let policies = &leaf.extensions.policies;
     let needs_policy = until_explicit <= 1 || policies.require_explicit == Some(0);
     !needs_policy || !policies.narrow(&valid, until_no_any > 0).is_empty()

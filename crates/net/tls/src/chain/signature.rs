@@ -129,6 +129,7 @@ impl Signature {
     pub(super) fn verify(&self, issuer: &PublicKey) -> Result<(), String> {
         const ECDSA_FAILURE: &str = "x509: ECDSA verification failure";
         issuer.check_supported()?;
+
         let (algorithm, key, failure): (&'static dyn VerificationAlgorithm, _, _) =
             match (self.scheme, issuer) {
                 (Scheme::Rsa(rsa), PublicKey::Rsa { key, .. }) => {
@@ -186,7 +187,8 @@ impl Scheme {
 /// Returns the algorithm for RSA-PSS. The mask must use the hash of the message, and the salt must have its length.
 fn pss_algorithm(identifier: &AlgorithmIdentifier<'_>) -> Option<&'static aws::RsaParameters> {
     let parameters = RsaSsaPssParams::try_from(identifier.parameters.as_ref()?).ok()?;
-    let (hash, mask) = (parameters.hash_algorithm_oid().as_bytes(), parameters.mask_gen_algorithm().ok()?);
+    let hash = parameters.hash_algorithm_oid().as_bytes();
+    let mask = parameters.mask_gen_algorithm().ok()?;
     if mask.mgf.as_bytes() != MGF1 || mask.hash.as_bytes() != hash || parameters.trailer_field() != 1 {
         return None;
     }
