@@ -1,4 +1,5 @@
-//! Objects as files that only those can read who may write the directory of the backup. A file gets its name when its content is durable.
+//! Objects as files. Only users who may write the directory of the backup can read them. A file gets its name when its
+//! content is durable.
 
 use std::fs::{self, File};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -10,20 +11,30 @@ use backup::Listed;
 use bytes::Bytes;
 use disk::{Disk, OsDisk};
 
+/// Bits of a file mode.
+const STICKY: u32 = 0o1000;
+const GROUP_WRITE: u32 = 0o020;
+const OTHERS_WRITE: u32 = 0o002;
+
+/// Writes an object durably. Returns false if it exists already.
 pub fn create(root: &Path, path: &Path, object: &[u8], is_encrypted: bool) -> io::Result<bool> {
     let dir = disk::parent(path);
     // A missing root is shared like its parent, unless that is a place for everybody, such as /tmp.
-    let parent = || fs::metadata(disk::parent(root)).ok().filter(|parent| parent.mode() & 0o1000 == 0);
+    let parent = || fs::metadata(disk::parent(root)).ok().filter(|parent| parent.mode() & STICKY == 0);
     let (model, is_new) = fs::metadata(root).map_or_else(|_| (parent(), true), |root| (Some(root), false));
+
     if !dir.exists() {
         disk::create_dir_synced(&OsDisk, dir, 0o700)?;
     }
     let mut file = tempfile::NamedTempFile::new_in(dir)?;
-    if let Some(model) = model.filter(|model| model.mode() & 0o022 != 0) {
+    if let Some(model) = model.filter(|model| model.mode() & (GROUP_WRITE | OTHERS_WRITE) != 0) {
         let dirs = dir.ancestors().take_while(|dir| dir.starts_with(root) && (is_new || *dir != root));
-        dirs.flat_map(File::open).for_each(|dir| share(&dir, 0o777, &model, is_encrypted));
+        for dir in dirs.flat_map(File::open) {
+            share(&dir, 0o777, &model, is_encrypted);
+        }
         share(file.as_file(), 0o644, &model, is_encrypted);
     }
+
     file.write_all(object)?;
     file.as_file().sync_all()?;
     match file.persist_noclobber(path) {
@@ -33,12 +44,12 @@ pub fn create(root: &Path, path: &Path, object: &[u8], is_encrypted: bool) -> io
     }
 }
 
-/// Gives the part of `mode` to the group and to others that may write `model`. Errors are ignored: the file may belong to
-/// another member, or to a file system without modes.
+/// Grants the permissions in `mode` to the group if it may write `model`, and to all users if they may write it and the
+/// backup is encrypted. Errors are ignored: the file may belong to another member, or to a file system without modes.
 fn share(file: &File, mode: u32, model: &fs::Metadata, is_encrypted: bool) {
     let mask = match model.mode() {
-        bits if bits & 0o002 != 0 && is_encrypted => 0o777,
-        bits if bits & 0o020 != 0 && fchown(file, None, Some(model.gid())).is_ok() => 0o770,
+        bits if bits & OTHERS_WRITE != 0 && is_encrypted => 0o777,
+        bits if bits & GROUP_WRITE != 0 && fchown(file, None, Some(model.gid())).is_ok() => 0o770,
         _ => return,
     };
     let _ = file.set_permissions(PermissionsExt::from_mode(mode & mask));
@@ -54,10 +65,12 @@ pub fn get(path: &Path) -> io::Result<Option<Bytes>> {
 /// Lists the files below `dir`, except temporary and other hidden ones. Enters only the folders of the backup, because
 /// others on the same share may be private or huge.
 pub fn list(root: &Path, dir: PathBuf, after: &str) -> io::Result<Vec<Listed>> {
-    let (mut dirs, mut objects) = (vec![dir], Vec::new());
+    let mut dirs = vec![dir];
+    let mut objects = Vec::new();
     while let Some(dir) = dirs.pop() {
         for entry in if_found(fs::read_dir(root.join(&dir)))?.into_iter().flatten() {
             let entry = entry?;
+
             let name = entry.file_name();
             if name.as_encoded_bytes().starts_with(b".") {
                 continue;

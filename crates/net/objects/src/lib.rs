@@ -69,10 +69,12 @@ impl Remote {
             Some(("file", path)) if path.starts_with('/') => Place::Directory(path.into()),
             _ => Place::Bucket(Box::new(Bucket::new(url, environment)?)),
         };
+
         let pool = Pool::new("backup-io", || {});
         if matches!(place, Place::Directory(_)) {
             pool.reserve_thread().map_err(|error| Error::Failed(error.to_string()))?;
         }
+
         let runtime = Builder::new_current_thread().enable_all().build();
         let runtime =
             runtime.map_err(|error| Error::Failed(format!("{error}; raise the limit of open files")))?;
@@ -175,7 +177,9 @@ impl Objects for Remote {
     fn create(&self, name: &str, object: Bytes) -> Result<bool, Error> {
         match &self.place {
             Place::Directory(root) => {
-                let (path, root, is_encrypted) = (root.join(name), root.clone(), self.is_encrypted);
+                let path = root.join(name);
+                let root = root.clone();
+                let is_encrypted = self.is_encrypted;
                 self.run(self.access(path, move |path| directory::create(&root, path, &object, is_encrypted)))
             }
             Place::Bucket(bucket) => self.run(bucket.create(name, object)),
@@ -194,7 +198,8 @@ impl Objects for Remote {
     fn list(&self, dir: &str, after: &str) -> Result<Vec<Listed>, Error> {
         match &self.place {
             Place::Directory(root) => {
-                let (dir, after) = (PathBuf::from(dir), after.to_owned());
+                let dir = PathBuf::from(dir);
+                let after = after.to_owned();
                 self.run(self.access(root.clone(), move |root| directory::list(root, dir, &after)))
             }
             Place::Bucket(bucket) => self.run(bucket.list(dir, after)),

@@ -53,7 +53,7 @@ fn unescape(field: &str) -> String {
     field.replace("\\040", " ").replace("\\011", "\t").replace("\\134", "\\")
 }
 
-/// Returns the mount point of the file system that has, or would have, `dir`. Only Linux tells.
+/// Returns the mount point of the file system that has, or would have, `dir`. It is only known on Linux.
 pub fn mount_point(dir: &Path) -> Option<PathBuf> {
     let dir = dir.ancestors().find_map(|dir| dir.canonicalize().ok())?;
     read_mountinfo().into_iter().map(|mount| mount.point).filter(|point| dir.starts_with(point)).max()
@@ -119,12 +119,12 @@ impl Configured {
 
         // Equal types cannot be demanded: `nfs` appears as `nfs4`, or as `autofs` before the first access.
         let is_local = LOCAL_TYPES.contains(&mounted.fs_type.as_str());
-        !mounted.point.starts_with(point) || self.is_share() && is_local
+        !mounted.point.starts_with(point) || (self.is_share() && is_local)
     }
 }
 
 /// Returns a mount point of `/etc/fstab` or systemd that should contain `dir`, but lacks its file system. Ignores those
-/// that the system does not mount by itself (`noauto`). `dir` may be relative, and need not exist. Only Linux tells.
+/// that the system does not mount by itself (`noauto`). `dir` may be relative, and need not exist. Works only on Linux.
 ///
 /// Blocks while the server of a share that contains `dir` hangs.
 pub fn missing_mount(dir: &Path) -> Option<PathBuf> {

@@ -67,6 +67,7 @@ pub fn client(container: &str, environment: &Environment, retry: RetryConfig) ->
         account.key =
             account.key.or(Setting::new("AccountKey", EMULATOR_KEY).filter(|_| account.sas.is_none()));
     }
+
     let endpoint = account.endpoint(environment)?;
     // Only signatures with the account key need the name.
     let name = account.name.map_or(Ok(""), Setting::identifier)?;
@@ -78,6 +79,7 @@ pub fn client(container: &str, environment: &Environment, retry: RetryConfig) ->
         .with_retry(retry.clone())
         .with_http_connector(Connector::new(environment, ""))
         .build()?;
+
     let deleter = Deleter {
         account: name.into(),
         container: format!("{endpoint}/{container}").parse()?,
@@ -113,9 +115,11 @@ impl Deleter {
             .map_err(|()| "invalid URL")?
             .extend(prefix.parts())
             .extend(Path::from(name).parts());
+
         let mut request = http::Request::delete(url.as_str()).body(HttpRequestBody::empty())?;
         let credential = self.credentials.get_credential().await?;
         AzureAuthorizer::new(&credential, &self.account).try_authorize(&mut request)?;
+
         let (head, body) = self.http.execute(request).await?.into_parts();
         let code = body.bytes().await?;
         if head.status.is_success() || code == "BlobNotFound" {
@@ -210,11 +214,13 @@ fn identity(environment: &Environment) -> Result<Builder, String> {
     if let Some(id) = get("CLIENT_ID") {
         builder = builder.with_client_id(id.token()?);
     }
+
     builder = match (get("CLIENT_SECRET"), get("FEDERATED_TOKEN_FILE")) {
         (Some(secret), _) => builder.with_client_secret(secret.value),
         (None, Some(file)) => builder.with_federated_token_file(file.value),
         (None, None) => return managed_identity(builder, environment),
     };
+
     if let Some(host) = get("AUTHORITY_HOST") {
         builder = builder.with_authority_host(host.endpoint()?);
     }
@@ -230,9 +236,11 @@ fn managed_identity(builder: Builder, environment: &Environment) -> Result<Build
     {
         return Err(format!("{} is not supported; {hint}", unsupported.name));
     }
+
     if !environment.allows_metadata {
         return Err(format!("no credentials for Azure; {hint}, or {METADATA_HINT}"));
     }
+
     environment.raw("IDENTITY_HEADER").map(Setting::token).transpose()?;
     let Some(endpoint) = environment.get("IDENTITY_ENDPOINT") else { return Ok(builder) };
     Ok(builder.with_msi_endpoint(endpoint.endpoint()?))

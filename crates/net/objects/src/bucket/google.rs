@@ -30,6 +30,7 @@ pub fn client(bucket: &str, environment: &Environment, retry: RetryConfig) -> Re
         (None, Some(url)) => credentials(environment)?.with_base_url(&url.endpoint()?),
         (None, None) => credentials(environment)?,
     };
+
     let builder = builder
         .with_bucket_name(bucket)
         // With the default options of this builder, the connector would take each server for a metadata service.
@@ -38,6 +39,7 @@ pub fn client(bucket: &str, environment: &Environment, retry: RetryConfig) -> Re
         .with_disable_bulk_delete(true)
         .with_retry(retry)
         .with_http_connector(Connector::new(environment, ""));
+
     // The error of the PEM parser can quote the private key.
     let invalid =
         "invalid credentials for Google Cloud Storage; use the JSON file unchanged, as Google issued it";
@@ -51,11 +53,13 @@ fn credentials(environment: &Environment) -> Result<Builder, String> {
     if let Some(key) = environment.get("GOOGLE_SERVICE_ACCOUNT_KEY") {
         return from_json(key.name, key.value, None);
     }
+
     let gcloud_file = gcloud_file(environment).unwrap_or_default();
     let names = ["GOOGLE_SERVICE_ACCOUNT", "GOOGLE_SERVICE_ACCOUNT_PATH", "GOOGLE_APPLICATION_CREDENTIALS"];
     if let Some(file) = environment.first(&names).or(Setting::new(&gcloud_file, &gcloud_file)) {
         return from_json(file.value, &file.read_file()?, Some(file.value));
     }
+
     if !environment.allows_metadata {
         return Err(format!(
             "no credentials for Google Cloud Storage; set GOOGLE_APPLICATION_CREDENTIALS, or {METADATA_HINT}"

@@ -37,7 +37,7 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(90);
 /// No cloud permits longer names of objects.
 const URL_BYTES_MAX: usize = 1024;
 
-/// Its text never contains credentials.
+/// An error whose text never contains credentials.
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 pub struct Bucket {
@@ -79,8 +79,14 @@ impl Bucket {
                        az://CONTAINER/PREFIX, with the endpoint and the credentials in environment variables \
                        (docs/backup.md)";
         let (cloud, name, prefix) = parse_url(url).ok_or_else(|| Error::Failed(invalid.into()))?;
-        let (client, last_log) = Default::default();
-        let bucket = Bucket { cloud, name: name.into(), prefix, environment, client, last_log };
+        let bucket = Bucket {
+            cloud,
+            name: name.into(),
+            prefix,
+            environment,
+            client: Mutex::default(),
+            last_log: Mutex::default(),
+        };
         bucket.client()?;
         Ok(bucket)
     }
@@ -97,6 +103,7 @@ impl Bucket {
             }
             result => result,
         };
+
         match result {
             Ok(created) => {
                 self.remember(name, created.e_tag, &object);
@@ -132,11 +139,13 @@ impl Bucket {
             _ => self.client()?.store.list_with_offset(Some(&dir.into()), &after.into()),
         };
         let objects: Vec<ObjectMeta> = objects.try_collect().await.map_err(|error| self.fail(&error))?;
+
         // Azure's tools mark a folder with an empty object of the same name.
         let folders = BTreeSet::from_iter(objects.iter().flat_map(|object| {
             let name = object.location.as_ref();
             name.match_indices('/').map(|(end, _)| &name[..end])
         }));
+
         let listed =
             objects.iter().filter_map(|ObjectMeta { location, size, e_tag, last_modified, .. }| {
                 let name = location.as_ref();
@@ -153,6 +162,7 @@ impl Bucket {
         if let Some(deleter) = &client.deleter {
             return deleter.delete(&self.prefix, names).await.map_err(|error| self.fail(&error));
         }
+
         let paths = Vec::from_iter(names.iter().map(|name| Ok(Path::from(name.as_str()))));
         let results = client.store.delete_stream(stream::iter(paths).boxed());
         let results = results.map(|result| match result {
@@ -194,6 +204,7 @@ impl Bucket {
             NotFound { source, .. } | AlreadyExists { source, .. } => source.to_string(),
             _ => error.to_string(),
         };
+
         // The query of a request can contain a token.
         let words = Vec::from_iter(text.split_whitespace().filter_map(|word| word.split('?').next()));
         let settings = match self.cloud {
@@ -202,6 +213,7 @@ impl Bucket {
             Cloud::Azure => "account, container",
         };
         let text = format!("{}; check the {settings} and credentials", words.join(" "));
+
         match error {
             object_store::Error::PermissionDenied { .. } | object_store::Error::Unauthenticated { .. } => {
                 Error::Denied(text)

@@ -29,9 +29,11 @@ impl Profile {
             };
             parse(&text, &mut sections);
         }
+
         let name = environment.get("AWS_PROFILE").map_or("default", |name| name.value);
         let is_missing = name != "default" && !sections.contains_key(name);
         let mut settings = sections.remove(name).unwrap_or_default();
+
         if let Some(services) = settings.get("services").map(|services| format!("services {services}")) {
             let missing = || format!("the AWS profile {name} refers to a missing section; add [{services}]");
             settings.extend(sections.remove(&services).ok_or_else(missing)?);
@@ -55,12 +57,17 @@ fn parse(text: &str, sections: &mut BTreeMap<String, Section>) {
             section = sections.entry(title.trim_start_matches("profile ").into()).or_default();
             parent = None;
         } else if let Some((name, value)) = line.split_once(['=', ':']) {
-            let (name, value) = (name.trim().to_lowercase(), unquote(value));
+            let name = name.trim().to_lowercase();
+            let value = unquote(value);
             parent = parent.filter(|(_, parent_indent)| indent > *parent_indent);
             match &parent {
-                Some((parent, _)) => drop(section.insert(format!("{parent}.{name}"), value.into())),
+                Some((parent, _)) => {
+                    section.insert(format!("{parent}.{name}"), value.into());
+                }
                 None if value.is_empty() => parent = Some((name, indent)),
-                None => drop(section.insert(name, value.into())),
+                None => {
+                    section.insert(name, value.into());
+                }
             }
         }
     }

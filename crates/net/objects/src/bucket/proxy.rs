@@ -53,14 +53,14 @@ impl Proxy {
         let url = Url::parse(&with_scheme(text))
             .ok()
             .filter(|url| !url[url::Position::BeforePath..].contains('@'))?;
+
         let mut headers = HeaderMap::new();
         if !url.username().is_empty() || url.password().is_some() {
             let user = format!("{}:{}", url.username(), url.password().unwrap_or_default());
             let user = BASE64_STANDARD.encode(Vec::from_iter(percent_decode_str(&user)));
-            headers
-                .entry(PROXY_AUTHORIZATION)
-                .or_insert(format!("Basic {user}").parse::<http::HeaderValue>().ok()?)
-                .set_sensitive(true);
+            let mut authorization = format!("Basic {user}").parse::<http::HeaderValue>().ok()?;
+            authorization.set_sensitive(true);
+            headers.insert(PROXY_AUTHORIZATION, authorization);
         }
         Some(Proxy { server: Server::of(&url)?, headers })
     }

@@ -21,6 +21,7 @@ pub fn error_code(head: &Parts, body: &[u8]) -> Result<Bytes, String> {
     let xml_code = element(&text, "Code");
     let code = xml_code.as_deref().or(header("x-ms-error-code")).or(oauth["error"].as_str());
     let code = code.filter(|code| is_name(code) && code.len() <= 64).unwrap_or_default();
+
     let is_redirect = head.status.is_redirection() && head.status != StatusCode::NOT_MODIFIED;
     let region = element(&text, "Region");
     match header("x-amz-bucket-region").or(region.as_deref()).filter(|region| is_name(region)) {
@@ -69,7 +70,9 @@ pub fn clean_listing(body: &[u8], entry: &str, key: &str) -> Bytes {
     let is_object = |name: Cow<'_, str>| {
         !name.ends_with("_$folder$") && Path::parse(&name).is_ok_and(|path| path.as_ref() == name)
     };
-    let (text, start, end) = (String::from_utf8_lossy(body), format!("<{entry}>"), format!("</{entry}>"));
+    let text = String::from_utf8_lossy(body);
+    let start = format!("<{entry}>");
+    let end = format!("</{entry}>");
     let kept = text.split_inclusive(&end).map(|part| match part.split_once(&start) {
         Some((before, entry)) if !element(entry, key).is_none_or(is_object) => before,
         _ => part,

@@ -52,6 +52,7 @@ pub fn client(
         let hint = "correct AWS_PROFILE, AWS_CONFIG_FILE or AWS_SHARED_CREDENTIALS_FILE";
         return Err(format!("the AWS profile {} does not exist; {hint}", sources.profile.name).into());
     }
+
     let (endpoint, is_virtual) = sources.bucket_endpoint(bucket)?;
     let ca_file = sources.get("AWS_CA_BUNDLE", "ca_bundle").map_or("", |file| file.value);
     let mut builder = sources
@@ -64,6 +65,7 @@ pub fn client(
         .with_disable_bulk_delete(true)
         .with_retry(retry)
         .with_http_connector(Connector::new(environment, ca_file));
+
     if let Some(checksum) = checksum {
         builder = builder.with_checksum_algorithm(checksum);
     }
@@ -105,6 +107,7 @@ impl Sources<'_> {
             },
             (None, None) => false,
         };
+
         match Url::parse(&endpoint)?.domain().filter(|_| is_virtual) {
             None => Ok((endpoint, false)),
             // Other programs that read this variable expect the bucket in the endpoint.
@@ -152,10 +155,12 @@ impl Sources<'_> {
             }
             given => given,
         };
+
         let token_file = self.get("AWS_WEB_IDENTITY_TOKEN_FILE", "web_identity_token_file");
         let web_identity = token_file.zip(self.get("AWS_ROLE_ARN", "role_arn"));
         let unsupported = ["role_arn", "credential_process", "sso_session", "sso_start_url", "login_session"];
         let unsupported = unsupported.into_iter().find(|key| profile.get(key).is_some());
+
         match (keys, web_identity, unsupported) {
             ([Some(id), Some(secret), token], ..) => {
                 let builder =

@@ -52,14 +52,16 @@ struct Transport {
     proxies: Proxies,
     is_for_metadata: bool,
     tls: OnceCell<tls::Connector>,
-    dial_turn: tokio::sync::Mutex<()>,
+    /// Held for [`DIAL_INTERVAL`] before each new connection.
+    dial_pacing: tokio::sync::Mutex<()>,
     /// Holds at most as many connections as there were concurrent requests.
     pool: Pool<HttpRequestBody>,
 }
 
 impl Server {
     pub fn of(url: &Url) -> Option<Server> {
-        let (host, port) = (url.host_str()?.into(), url.port_or_known_default()?);
+        let host = url.host_str()?.into();
+        let port = url.port_or_known_default()?;
         let has_tls = url.scheme() == "https";
         (has_tls || url.scheme() == "http").then_some(Server { has_tls, host, port })
     }
@@ -87,9 +89,14 @@ impl HttpConnector for Connector {
         let is_for_metadata =
             options.get_config_value(&ClientConfigKey::AllowHttp).as_deref() == Some("true");
         let proxies = if is_for_metadata { Proxies::default() } else { self.proxies.clone() };
-        let (ca_file, pool) = (self.ca_file.clone(), Pool::new(usize::MAX, IDLE_TIMEOUT));
-        let (tls, dial_turn) = Default::default();
-        Ok(HttpClient::new(Transport { ca_file, proxies, is_for_metadata, tls, dial_turn, pool }))
+        Ok(HttpClient::new(Transport {
+            ca_file: self.ca_file.clone(),
+            proxies,
+            is_for_metadata,
+            tls: OnceCell::new(),
+            dial_pacing: tokio::sync::Mutex::default(),
+            pool: Pool::new(usize::MAX, IDLE_TIMEOUT),
+        }))
     }
 }
 
@@ -138,7 +145,8 @@ impl Transport {
         proxy: Option<&Proxy>,
     ) -> Result<(Parts, Bytes), BoxError> {
         // `HttpRequestBody::is_empty` is wrong for uploads.
-        let (uri, has_body) = (request.uri().clone(), request.body().content_length() > 0);
+        let uri = request.uri().clone();
+        let has_body = request.body().content_length() > 0;
         request.headers_mut().insert(HOST, uri.authority().ok_or("the URL has no host")?.as_str().parse()?);
         if !has_body && request.method() != Method::GET {
             // Some servers respond with status 411 otherwise.
@@ -149,23 +157,25 @@ impl Transport {
             (None, Some(query)) => *request.uri_mut() = format!("{}?{query}", uri.path()).parse()?,
             (None, None) => *request.uri_mut() = uri.path().parse()?,
         }
+
         let origin = server.origin();
         let dial = Box::pin(async { timeout(CONNECT_TIMEOUT, self.dial(server, proxy)).await? });
         let (response, connection) =
             timeout(CONNECT_TIMEOUT + RESPONSE_TIMEOUT, self.pool.send(&origin, request, dial)).await??;
         let (head, body) = response.into_parts();
         let body = http1::collect(body, crate::OBJECT_BYTES_MAX, RESPONSE_TIMEOUT, drop).await?;
+
         // A server may not have read a body that it refuses, and a new connection may reach a healthier server.
-        if head.status.is_success() || !has_body && !head.status.is_server_error() {
+        if head.status.is_success() || (!has_body && !head.status.is_server_error()) {
             self.pool.keep(&origin, connection);
         }
         Ok((head, body))
     }
 
     async fn dial(&self, server: &Server, proxy: Option<&Proxy>) -> Result<Box<dyn Stream>, BoxError> {
-        let turn = self.dial_turn.lock().await;
+        let pacing = self.dial_pacing.lock().await;
         sleep(DIAL_INTERVAL).await;
-        drop(turn);
+        drop(pacing);
 
         let first_hop = proxy.map_or(server, |proxy| &proxy.server);
         let socket = nonblocking::net::connect(&first_hop.to_string(), None).await?;
