@@ -84,6 +84,7 @@ where
             .y_label_formatter(&|value| format_number(*value))
             .label_style(("sans-serif", 12))
             .draw()?;
+
         for line in lines {
             let colour = COLOURS[line.colour % COLOURS.len()];
             let series =
@@ -94,6 +95,7 @@ where
                     .legend(move |(x, y)| PathElement::new([(x, y), (x + 16, y)], colour.stroke_width(2)));
             }
         }
+
         chart
             .configure_series_labels()
             .position(legend)

@@ -42,6 +42,7 @@ impl Encryption {
         let _context = runtime.enter();
         socket.set_nonblocking(true)?;
         let socket = tokio::net::TcpStream::from_std(socket)?;
+
         let handshake = connector.connect(socket, host);
         let session = match timeout {
             Some(timeout) => {
@@ -49,6 +50,7 @@ impl Encryption {
             }
             None => runtime.block_on(handshake),
         };
+
         let session = session.map_err(Error::other)?;
         let (socket, session) = session.into_unchecked().into_inner();
         let socket = socket.into_std()?;

@@ -30,7 +30,7 @@ pub struct LoadResult {
     pub elapsed: Duration,
     /// CPU time of this process.
     pub own_cpu: Duration,
-    /// Latency of requests , in nanoseconds.
+    /// Latency of requests, in nanoseconds.
     pub latency: Histogram<u64>,
     pub failures: Failures,
 }
@@ -175,7 +175,8 @@ impl ClosedLoop {
 
     /// Sends `operations` requests and waits for all responses.
     pub fn run(&mut self, operations: u64, next: NextRequest<'_>) -> Result<LoadResult> {
-        let (start, own_cpu) = (Instant::now(), own_cpu()?);
+        let start = Instant::now();
+        let own_cpu_before = own_cpu()?;
         let latency = histogram()?;
         let mut counted = RecordedCalls {
             operations,
@@ -185,16 +186,18 @@ impl ClosedLoop {
             latency,
             failures: Failures::default(),
         };
+
         self.drive(&mut counted, RateLimiter::new(0))?;
         let RecordedCalls { latency, failures, .. } = counted;
-        let own_cpu = self::own_cpu()? - own_cpu;
+        let own_cpu = own_cpu()? - own_cpu_before;
         Ok(LoadResult { operations, elapsed: start.elapsed(), own_cpu, latency, failures })
     }
 
     /// Runs operations until there are no more, and waits until all have ended.
     pub fn drive(&mut self, operations: &mut dyn Operations, mut limiter: RateLimiter) -> Result<()> {
         let mut idle: Vec<u32> = (0..self.pending.len() as u32).rev().collect();
-        let (mut events, mut has_more) = (Vec::new(), true);
+        let mut events = Vec::new();
+        let mut has_more = true;
         loop {
             while has_more
                 && limiter.pause().is_zero()
@@ -210,6 +213,7 @@ impl ClosedLoop {
             if !has_more && idle.len() == self.pending.len() {
                 return Ok(());
             }
+
             let timeout = if has_more && !idle.is_empty() { limiter.pause() } else { TIMEOUT };
             self.client.poll(timeout, &mut events)?;
             if events.is_empty() && timeout == TIMEOUT {
@@ -235,10 +239,13 @@ impl ClosedLoop {
             return self.client.send(call_id, &self.request);
         }
         let streaming = self.spec.streaming;
-        let connection = self.round_robin.as_mut().map_or(client as usize, |round_robin| {
-            *round_robin += 1;
-            *round_robin
-        });
+        let connection = match &mut self.round_robin {
+            Some(calls) => {
+                *calls += 1;
+                *calls
+            }
+            None => client as usize,
+        };
         let call_id = self.client.call(connection, method, client, &self.request, !streaming);
         pending.call_id = streaming.then_some(call_id);
     }
@@ -264,7 +271,8 @@ impl ClosedLoop {
             Event::Message { call, length, body } => {
                 let is_long_enough = length >= self.spec.response_bytes_min;
                 let pending = &mut self.pending[call as usize];
-                (pending.responded, pending.response) = (is_long_enough, body);
+                pending.responded = is_long_enough;
+                pending.response = body;
                 let short = || Err(format!("a response of only {length} bytes"));
                 self.spec.streaming.then(|| (call, if is_long_enough { Ok(()) } else { short() }))
             }

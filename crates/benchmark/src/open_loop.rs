@@ -30,11 +30,16 @@ impl OpenLoop {
         more: &mut dyn FnMut(u64) -> bool,
     ) -> Result<LoadResult> {
         let mut client = Client::connect(port, 1, false)?;
-        let (mut latency, mut failures) = (histogram()?, Failures::default());
-        let (start, own_cpu_before) = (Instant::now(), own_cpu()?);
-        let (mut sent, mut completed) = (0u64, 0u64);
-        let (mut events, mut request) = (Vec::new(), Vec::new());
+        let mut latency = histogram()?;
+        let mut failures = Failures::default();
+        let start = Instant::now();
+        let own_cpu_before = own_cpu()?;
+        let mut sent = 0u64;
+        let mut completed = 0u64;
+        let mut events = Vec::new();
+        let mut request = Vec::new();
         let mut sending = true;
+
         loop {
             sending = sending && more(sent);
             if !sending && completed == sent {
@@ -48,6 +53,7 @@ impl OpenLoop {
                 client.call(0, self.method, sent as u32, &request, true);
                 sent += 1;
             }
+
             let can_send = sending && has_room(sent, request.len());
             let pause = if can_send { until(self.due(start, sent)) } else { TIMEOUT };
             client.poll(pause, &mut events)?;
@@ -58,6 +64,7 @@ impl OpenLoop {
                 )
                 .into());
             }
+
             for event in events.drain(..) {
                 let Event::Ended { call, result } = event else { continue };
                 let since = self.due(start, u64::from(call)).elapsed();
@@ -68,6 +75,7 @@ impl OpenLoop {
                 completed += 1;
             }
         }
+
         let own_cpu = own_cpu()? - own_cpu_before;
         Ok(LoadResult { operations: completed, elapsed: start.elapsed(), own_cpu, latency, failures })
     }

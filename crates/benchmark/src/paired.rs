@@ -28,6 +28,7 @@ impl Ratio {
         if ratios.len() < ROUNDS_MIN {
             return None;
         }
+
         let mut means = Vec::new();
         for (index, first) in ratios.iter().enumerate() {
             means.extend(ratios[index..].iter().map(|second| (first * second).sqrt()));
@@ -56,7 +57,8 @@ pub fn order(round: usize, servers: usize) -> impl Iterator<Item = usize> {
 /// Returns the critical value of the signed-rank test, by normal approximation with continuity correction.
 fn critical_value(rounds: usize) -> usize {
     let n = rounds as f64;
-    let (mean, variance) = (n * (n + 1.0) / 4.0, n * (n + 1.0) * (2.0 * n + 1.0) / 24.0);
+    let mean = n * (n + 1.0) / 4.0;
+    let variance = n * (n + 1.0) * (2.0 * n + 1.0) / 24.0;
     (mean - 0.5 - Z * variance.sqrt()) as usize
 }
 

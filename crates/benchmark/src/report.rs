@@ -28,15 +28,17 @@ impl Figure {
     pub fn less(name: &'static str, value: f64) -> Figure {
         Figure { name, value, better: Better::Less }
     }
+
     pub fn more(name: &'static str, value: f64) -> Figure {
         Figure { name, value, better: Better::More }
     }
+
     pub fn neither(name: &'static str, value: f64) -> Figure {
         Figure { name, value, better: Better::Neither }
     }
 }
 
-/// Takes the place of the index of a server in samples of the floor.
+/// The value of [`Sample::server`] in the samples of the floor.
 pub const FLOOR: usize = usize::MAX;
 
 /// The results of one scenario on one server in one round.
@@ -72,6 +74,7 @@ impl Report {
             let mut names = BTreeSet::new();
             let figures =
                 samples.flat_map(|sample| &sample.figures).filter(|figure| names.insert(figure.name));
+
             for (nth, figure) in figures.enumerate() {
                 let medians: Vec<Option<f64>> = (0..self.servers.len())
                     .map(|server| self.median(scenario, server, figure.name))
@@ -97,12 +100,14 @@ impl Report {
     /// enough rounds, otherwise as the ratio of the medians.
     pub fn ratio(&self, scenario: &str, other: usize, figure: &str) -> Option<Ratio> {
         let better = self.better(scenario, figure)?;
-        let (ours, theirs) = (self.values(scenario, 0, figure), self.values(scenario, other, figure));
+        let ours = self.values(scenario, 0, figure);
+        let theirs = self.values(scenario, other, figure);
         // Leaving out rounds without a ratio, such as those with a value of zero, would bias the estimate.
         let ratios: Option<Vec<f64>> =
             ours.iter().map(|(round, value)| better.ratio(*value, *theirs.get(round)?)).collect();
         ratios.as_deref().and_then(Ratio::from_rounds).or_else(|| {
-            let (ours, theirs) = (self.median(scenario, 0, figure)?, self.median(scenario, other, figure)?);
+            let ours = self.median(scenario, 0, figure)?;
+            let theirs = self.median(scenario, other, figure)?;
             Some(Ratio { estimate: better.ratio(ours, theirs)?, interval: None })
         })
     }
@@ -186,10 +191,12 @@ impl Report {
         let list = |value: &Value| value.as_array().cloned().ok_or("not a report");
         let name = |value: &Value| value.as_str().map(|text| &*text.to_owned().leak()).ok_or("not a name");
         let number = |value: &Value| value.as_u64().map(|number| number as usize).ok_or("not a number");
+
         let mut report = Report { info: RunInfo::read(&json["about"]), ..Report::default() };
         for server in list(&json["servers"])? {
             report.servers.push(name(&server)?.to_owned());
         }
+
         for sample in list(&json["samples"])? {
             let mut figures = Vec::new();
             for (figure, value) in sample["figures"].as_object().ok_or("a sample without figures")? {

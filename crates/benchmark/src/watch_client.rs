@@ -34,13 +34,12 @@ impl WatchClient {
     /// Distributes the connections among several servers.
     pub fn open(targets: &[Target], connections: usize, streams: usize) -> Result<WatchClient> {
         let client = Client::connect_all(targets, connections + 1, true)?;
-        let (request, received) = (Vec::new(), Vec::new());
         Ok(WatchClient {
             client,
             connections,
             streams,
-            request,
-            received,
+            request: Vec::new(),
+            received: Vec::new(),
             created: 0,
             events: 0,
             completed_puts: 0,
@@ -193,6 +192,12 @@ pub struct WatchSummary {
     pub events: u64,
 }
 
+/// Numbers of the fields of a WatchResponse.
+const FIELD_WATCH_ID: u32 = 2;
+const FIELD_CREATED: u32 = 3;
+const FIELD_CANCELED: u32 = 4;
+const FIELD_EVENTS: u32 = 11;
+
 impl WatchSummary {
     fn read(mut body: &[u8]) -> Result<WatchSummary> {
         use prost::encoding::{DecodeContext, decode_key, decode_varint, skip_field};
@@ -200,11 +205,14 @@ impl WatchSummary {
         while !body.is_empty() {
             let (field, wire_type) = decode_key(&mut body)?;
             match field {
-                2 => response.watch_id = decode_varint(&mut body)?,
-                3 => response.created = decode_varint(&mut body)? != 0,
-                4 if decode_varint(&mut body)? != 0 => return Err("a watcher was cancelled".into()),
-                4 => {}
-                11 => {
+                FIELD_WATCH_ID => response.watch_id = decode_varint(&mut body)?,
+                FIELD_CREATED => response.created = decode_varint(&mut body)? != 0,
+                FIELD_CANCELED => {
+                    if decode_varint(&mut body)? != 0 {
+                        return Err("a watcher was cancelled".into());
+                    }
+                }
+                FIELD_EVENTS => {
                     response.events += 1;
                     skip_field(wire_type, field, &mut body, DecodeContext::default())?;
                 }

@@ -23,6 +23,7 @@ pub fn run(load: fn(&Job<'_>) -> Result<Vec<Section>>, flags: &Flags, args: &[By
         let targets = servers::targets(flags, &endpoints).map_err(|error| format!("{name}: {error}"))?;
         jobs.push((name, Job { flags, args, targets }));
     }
+
     let mut runs = Vec::new();
     for round in 1..=flags.uint("rounds").max(1) as usize {
         for server in paired::order(round - 1, jobs.len()) {

@@ -8,6 +8,13 @@ use crate::Result;
 use crate::load::{ClosedLoop, LoadSpec, NextRequest, Operations, RateLimiter};
 use crate::wire::{Client, Target};
 
+/// Whether [`Operations::proceed`] gets the bodies of responses.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Responses {
+    Keep,
+    Discard,
+}
+
 /// A command line and the servers against which its load runs.
 pub struct Job<'a> {
     pub flags: &'a Flags,
@@ -31,13 +38,13 @@ impl Job<'_> {
         self.flags.uint("conns").max(1) as usize * self.targets.len()
     }
 
-    /// Runs the operations of `clients` clients. `keep_responses` passes the responses to [`Operations::proceed`].
+    /// Runs the operations of `clients` clients.
     pub fn drive(
         &self,
         operations: &mut dyn Operations,
         clients: usize,
         per_second: u64,
-        keep_responses: bool,
+        responses: Responses,
     ) -> Result<()> {
         let spec = LoadSpec {
             method: "benchmark",
@@ -46,7 +53,7 @@ impl Job<'_> {
             response_bytes_min: 0,
             streaming: false,
         };
-        let client = Client::connect_all(&self.targets, spec.connections, keep_responses);
+        let client = Client::connect_all(&self.targets, spec.connections, responses == Responses::Keep);
         let mut closed_loop = ClosedLoop::new(client.map_err(|error| format!("dial error: {error}"))?, spec);
         if self.targets.len() > 1 {
             closed_loop.enable_round_robin();
@@ -63,7 +70,7 @@ impl Job<'_> {
     ) -> Result<Measurement> {
         let counter = OperationCounter::new(operation, self.count("total"));
         let mut calls = Calls { method, next, counter, recorder: Recorder::new(operation) };
-        self.drive(&mut calls, self.clients(), self.count("rate"), false)?;
+        self.drive(&mut calls, self.clients(), self.count("rate"), Responses::Discard)?;
         Ok(calls.recorder.finish())
     }
 }

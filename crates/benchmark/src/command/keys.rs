@@ -15,7 +15,8 @@ pub struct Keys {
 impl Keys {
     /// Checks the flags.
     pub fn new(flags: &Flags) -> Result<Keys> {
-        let (size, space) = (flags.int("key-size"), flags.int("key-space-size"));
+        let size = flags.int("key-size");
+        let space = flags.int("key-space-size");
         if space <= 0 {
             return Err(format!("expected positive --key-space-size, got ({space})").into());
         }

@@ -104,6 +104,7 @@ fn run_nodes(job: &Job<'_>) -> Result<Vec<Section>> {
     if duration.is_zero() || event_ttl < Duration::from_secs(5) {
         return Err("expected positive --duration, and --event-ttl of 5s or more".into());
     }
+
     let prefix = random_prefix(job);
     let mut nodes = Nodes::new(Model {
         prefix: prefix.clone(),
@@ -113,6 +114,7 @@ fn run_nodes(job: &Job<'_>) -> Result<Vec<Section>> {
         event_ttl,
         release: release(job),
     });
+
     run_guarded(job, &prefix, |must_stop| {
         let measured = nodes.fill(&job.targets[0], &Recorders::new(must_stop)).and_then(|()| {
             let progress = terminal::progress::spinner("nodes");
@@ -126,7 +128,7 @@ fn run_nodes(job: &Job<'_>) -> Result<Vec<Section>> {
                 Section::new("\nGet summary:\n", recorders.lists.finish()),
                 Section::new("\nWatch events summary:\n", recorders.events.finish()),
             ];
-            // The figures of a load that was too much are a result too.
+            // The figures are a result even if the cluster could not keep up with the load.
             if ended.is_err() {
                 super::print(job.flags, &sections)?;
             }
@@ -152,7 +154,8 @@ fn run_guarded(
     prefix: &str,
     load: impl FnOnce(&AtomicBool) -> Result<Vec<Section>>,
 ) -> Result<Vec<Section>> {
-    let (targets, bytes_max) = (&job.targets, job.flags.int("db-size-max"));
+    let targets = &job.targets;
+    let bytes_max = job.flags.int("db-size-max");
     check_sizes(targets, bytes_max)?;
     let must_stop = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM] {
@@ -161,11 +164,13 @@ fn run_guarded(
         signal_hook::flag::register(signal, must_stop.clone())?;
     }
     cli::signals::take_over();
+
     let sections = run_with_periodic(
         SIZE_CHECK_INTERVAL,
         || check_sizes(targets, bytes_max).inspect_err(|_| must_stop.store(true, Ordering::Relaxed)),
         || load(&must_stop),
     );
+
     match (sections, delete_keys(targets, prefix)) {
         (Err(load), Err(deletion)) => Err(format!("{load}\n{deletion}").into()),
         (sections, deleted) => deleted.and(sections),
@@ -177,7 +182,8 @@ fn objects(job: &Job<'_>, prefix: &str) -> Result<Objects> {
     if keys <= 0 {
         return Err(format!("expected positive --key-space-size, got ({keys})").into());
     }
-    let (min, max) = (job.count("val-size-min") as usize, job.count("val-size-max") as usize);
+    let min = job.count("val-size-min") as usize;
+    let max = job.count("val-size-max") as usize;
     let lowest = Objects::VALUE_BYTES_MIN;
     if ![lowest, min, max, VALUE_BYTES_MAX].is_sorted() {
         return Err(
@@ -215,7 +221,8 @@ fn check_sizes(targets: &[Target], bytes_max: i64) -> Result<()> {
         let quota = if status.db_size_quota > 0 { status.db_size_quota } else { DEFAULT_QUOTA_BYTES };
         let limit = if bytes_max > 0 { bytes_max } else { quota / 4 * 3 };
         if status.db_size > limit {
-            let (address, limit) = (&target.address, golang::size(limit as u64));
+            let address = &target.address;
+            let limit = golang::size(limit as u64);
             return Err(format!(
                 "the database of {address} is larger than {limit} (--db-size-max); compact and \
                  defragment it, and then add --compact-interval or raise its --quota-backend-bytes"
@@ -238,7 +245,7 @@ fn delete_keys(targets: &[Target], prefix: &str) -> Result<()> {
     Err(format!("cannot delete the keys with the prefix {prefix}: {failure}").into())
 }
 
-/// One deletion of millions of keys would stall the other clients of the cluster.
+/// Deletes the keys page by page. One deletion of millions of keys would stall the other clients of the cluster.
 fn delete_pages(target: &Target, prefix: &str) -> Result<()> {
     const PAGE_KEYS: i64 = 10_000;
     let (key, range_end) = client::range::prefix(prefix.as_bytes());

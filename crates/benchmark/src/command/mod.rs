@@ -167,6 +167,7 @@ fn measure(
         // A wrong path is reported before the load runs.
         File::options().create(true).append(true).open(path).map_err(|error| format!("{path}: {error}"))?;
     }
+
     let is_comparison = flags.changed("compare");
     let runs = if is_comparison {
         reject(flags, &["endpoints", "precise", "report-perfdash", "sample"], "with --compare")?;
@@ -176,12 +177,15 @@ fn measure(
         let sections = load(&Job { flags, args, targets })?;
         vec![compare::Run { server: flags.text("endpoints").to_owned(), sections }]
     };
+
     // The page comes first, because printing ends the process if stdout is a closed pipe.
     let written = page.map_or(Ok(()), |(path, info)| page::write(path.as_ref(), &info, line, &runs));
     if is_comparison {
         print!("{}", compare::report(&runs).table());
     } else {
-        runs.iter().try_for_each(|run| print(flags, &run.sections))?;
+        for run in &runs {
+            print(flags, &run.sections)?;
+        }
     }
     written
 }

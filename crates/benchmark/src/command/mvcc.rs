@@ -42,13 +42,19 @@ fn run(flags: &Flags, _: &[Bytes]) -> Result<()> {
     super::reject(flags, &["compare", "report"], "on mvcc put")?;
     let count = |name| flags.int(name).max(0) as u64;
     let puts = if flags.is_on("txn") { count("txn-ops").max(1) } else { 1 };
-    let (interval, limit) = (Duration::from_millis(count("batch-interval")), count("batch-limit"));
-    let (mut random, dir) = (Rng::with_seed(puts), tempfile::tempdir()?);
+
+    let interval = Duration::from_millis(count("batch-interval"));
+    let limit = count("batch-limit");
+    let mut random = Rng::with_seed(puts);
+    let dir = tempfile::tempdir()?;
     let mut bytes = |flag| (0..count(flag)).map(|_| random.u8(..)).collect::<Bytes>();
     let value = bytes("value-size");
     let mut store = storage::open_store(dir.path())?;
-    let (mut counter, mut recorder) = (OperationCounter::new("put", count("total")), Recorder::new("put"));
-    let (mut committed, mut uncommitted) = (Instant::now(), 0);
+
+    let mut counter = OperationCounter::new("put", count("total"));
+    let mut recorder = Recorder::new("put");
+    let mut committed = Instant::now();
+    let mut uncommitted = 0;
     while let Some(number) = counter.take() {
         let put = |_| PutRequest { key: bytes("key-size"), value: value.clone(), ..PutRequest::default() };
         let entry = entry(number + 1, (0..puts).map(put).collect(), flags.is_on("txn"));
@@ -57,10 +63,13 @@ fn run(flags: &Flags, _: &[Bytes]) -> Result<()> {
         uncommitted += 1;
         if uncommitted >= limit || committed.elapsed() >= interval {
             store.commit()?;
-            (committed, uncommitted) = (Instant::now(), 0);
+            committed = Instant::now();
+            uncommitted = 0;
         }
         let share = start.elapsed() / puts as u32;
-        (0..puts).for_each(|_| recorder.record_latency(start, share));
+        for _ in 0..puts {
+            recorder.record_latency(start, share);
+        }
     }
     super::print(flags, &[Section::new("", recorder.finish())])
 }

@@ -34,6 +34,7 @@ pub fn write(path: &Path, info: &RunInfo, args: &[Bytes], runs: &[Run]) -> Resul
     let _ = writeln!(page, "<h1>Benchmark</h1>\n<pre>benchmark {}</pre>", escape(&command_line(args)));
     let _ = writeln!(page, "<p>{}; client on {}</p>", info.date, escape(&info.machine));
     table(runs, &mut page);
+
     let operations: Vec<&'static str> =
         runs.first().into_iter().flat_map(|run| &run.sections).map(|s| s.measurement.operation).collect();
     for operation in operations {
@@ -41,6 +42,7 @@ pub fn write(path: &Path, info: &RunInfo, args: &[Bytes], runs: &[Run]) -> Resul
         page += &latency_plot(runs, operation)?;
         page += &rate_plot(runs, operation)?;
     }
+
     page += "</body>\n</html>\n";
     std::fs::write(path, page).map_err(|error| format!("{}: {error}", path.display()).into())
 }

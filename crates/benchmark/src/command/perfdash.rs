@@ -20,6 +20,7 @@ pub fn write(measurement: &Measurement) -> Result<()> {
             "unit": "ms",
         }],
     });
+
     let dir = std::env::var_os("ARTIFACTS").filter(|dir| !dir.is_empty());
     let dir = dir.map_or_else(|| PathBuf::from("./_artifacts"), PathBuf::from);
     std::fs::create_dir_all(&dir)?;

@@ -43,8 +43,11 @@ pub static COMMAND: Command = Command {
 fn run(job: &Job<'_>) -> Result<Vec<Section>> {
     let keys = Keys::new(job.flags)?;
     let value = request::value(job.count("val-size") as usize);
-    let (is_sequential, mut random) = (job.flags.is_on("sequential-keys"), Rng::with_seed(keys.space));
-    let (server, kept) = (&job.targets[0], job.flags.int("compact-index-delta"));
+    let is_sequential = job.flags.is_on("sequential-keys");
+    let mut random = Rng::with_seed(keys.space);
+    let server = &job.targets[0];
+    let kept = job.flags.int("compact-index-delta");
+
     let measurement = run_with_periodic(
         job.flags.duration("compact-interval"),
         || compact(server, kept),
@@ -55,6 +58,7 @@ fn run(job: &Job<'_>) -> Result<Vec<Section>> {
             })
         },
     )?;
+
     let hash = if job.flags.is_on("check-hashkv") { hash(job)? } else { String::new() };
     Ok(vec![Section { after: format!("\n{hash}"), ..Section::new("", measurement) }])
 }
@@ -68,7 +72,8 @@ fn compact(target: &Target, kept: i64) -> Result<()> {
 }
 
 fn hash(job: &Job<'_>) -> Result<String> {
-    let (target, start) = (&job.targets[0], Instant::now());
+    let target = &job.targets[0];
+    let start = Instant::now();
     let response: HashKvResponse =
         servers::call(target, "/etcdserverpb.Maintenance/HashKV", &HashKvRequest::default())?;
     let status = servers::status(target)?;

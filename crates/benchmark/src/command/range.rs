@@ -8,7 +8,7 @@ use client::range;
 use prost::Message;
 use proto::etcdserverpb::{RangeRequest, RangeResponse};
 
-use super::job::Job;
+use super::job::{Job, Responses};
 use super::recorder::{OperationCounter, Recorder, Section};
 use super::{CONSISTENCY, Command, RATE, ROOT, Run, TOTAL};
 use crate::Result;
@@ -46,7 +46,7 @@ fn run(job: &Job<'_>) -> Result<Vec<Section>> {
             counter: OperationCounter::new("range", job.count("total")),
             recorder: Recorder::new("range"),
         };
-        job.drive(&mut pages, job.clients(), job.count("rate"), true)?;
+        job.drive(&mut pages, job.clients(), job.count("rate"), Responses::Keep)?;
         pages.recorder.finish()
     } else {
         let is_stream = job.flags.is_on("stream");
@@ -67,22 +67,26 @@ pub fn consistency(flags: &Flags, command: &'static Command) -> Result<String> {
 }
 
 fn request(job: &Job<'_>) -> Result<RangeRequest> {
-    let (flags, is_prefix) = (job.flags, job.flags.is_on("prefix"));
+    let flags = job.flags;
+    let is_prefix = job.flags.is_on("prefix");
     let (key, end) = match job.args {
         [] if is_prefix => (Bytes::new(), Bytes::new()),
         [key] => (key.clone(), Bytes::new()),
         [key, end] => (key.clone(), end.clone()),
         _ => return Err(help::usage(&[&ROOT, &COMMAND]).into()),
     };
+
     let limit = flags.int("limit").max(0);
     let is_paginated = flags.is_on("paginate");
     if is_paginated && limit > 0 {
         return Err("--paginate and --limit are mutually exclusive".into());
     }
-    let (count_only, keys_only) = (flags.is_on("count-only"), flags.is_on("keys-only"));
+    let count_only = flags.is_on("count-only");
+    let keys_only = flags.is_on("keys-only");
     if count_only && keys_only {
         return Err("`--keys-only` and `--count-only` cannot be set at the same time".into());
     }
+
     let (key, range_end) = if is_prefix { range::prefix(&key) } else { (key, end) };
     Ok(RangeRequest {
         key,
@@ -120,7 +124,7 @@ impl Operations for Pages {
         request: &mut Vec<u8>,
     ) -> std::result::Result<Option<&'static str>, String> {
         let response = RangeResponse::decode(response).map_err(|error| error.to_string())?;
-        let (true, Some(last)) = (response.more, response.kvs.last()) else { return Ok(None) };
+        let Some(last) = response.kvs.last().filter(|_| response.more) else { return Ok(None) };
         let page = &mut self.pages[client as usize];
         page.key = [&last.key[..], b"\0"].concat().into();
         // All pages show the same revision.

@@ -25,14 +25,17 @@ pub fn table(measurement: &Measurement) -> String {
         second.max_ns = second.max_ns.max(timing.latency_ns);
         second.sum_ns += timing.latency_ns;
     }
+
     let mut text = "\nSample in one second (unix latency throughput):\n\
                     UNIX-SECOND,MIN-LATENCY-MS,AVG-LATENCY-MS,MAX-LATENCY-MS,AVG-THROUGHPUT\n"
         .to_owned();
-    let (first, last) = (seconds.keys().next().copied(), seconds.keys().next_back().copied());
+    let first = seconds.keys().next().copied();
+    let last = seconds.keys().next_back().copied();
     for at in first.unwrap_or(1)..=last.unwrap_or(0) {
         let second = seconds.get(&at).copied().unwrap_or_default();
         let duration = |nanoseconds| golang::duration(Duration::from_nanos(nanoseconds));
-        let (least, most) = (duration(second.min_ns), duration(second.max_ns));
+        let least = duration(second.min_ns);
+        let most = duration(second.max_ns);
         let average = duration(second.sum_ns / second.count.max(1));
         let _ = writeln!(text, "{at},{least},{average},{most},{}", second.count);
     }

@@ -20,7 +20,9 @@ pub fn targets(flags: &Flags, endpoints: &[String]) -> Result<Vec<Target>> {
     let mut targets = connect_to(flags, endpoints, None)?;
     let first = targets.first().ok_or("dial error: no endpoints")?;
     let token: Option<Arc<str>> = token(flags, first)?.map(Into::into);
-    targets.iter_mut().for_each(|target| target.token = token.clone());
+    for target in &mut targets {
+        target.token = token.clone();
+    }
     if flags.is_on("target-leader") {
         Ok(vec![leader(flags, &targets)?])
     } else if flags.duration("auto-sync-interval").is_zero() {
@@ -113,7 +115,8 @@ pub fn status(target: &Target) -> Result<StatusResponse> {
 
 /// Returns the leader: one of `targets`, or else the first of its client URLs that responds.
 fn leader(flags: &Flags, targets: &[Target]) -> Result<Target> {
-    let (mut follower, mut failure) = (None, "no endpoint knows a leader of the cluster".into());
+    let mut follower = None;
+    let mut failure = "no endpoint knows a leader of the cluster".into();
     for target in targets {
         match status(target) {
             Ok(status) if status.leader == 0 => {}
@@ -126,6 +129,7 @@ fn leader(flags: &Flags, targets: &[Target]) -> Result<Target> {
             Err(error) => failure = error,
         }
     }
+
     let Some((follower, id)) = follower else { return Err(failure) };
     for target in members(flags, follower, |member| member.id == id)? {
         match status(&target) {
@@ -146,10 +150,11 @@ fn token(flags: &Flags, target: &Target) -> Result<Option<String>> {
         Some((name, password)) => (name, password.to_owned()),
         None => (user, prompt_password().map_err(|error| format!("bad user information: {user} {error}"))?),
     };
-    // As in etcd's client.
+    // As in etcd's client, an empty name or password means no user.
     if name.is_empty() || password.is_empty() {
         return Ok(None);
     }
+
     let request = AuthenticateRequest { name: name.to_owned(), password };
     match call::<AuthenticateResponse>(target, "/etcdserverpb.Auth/Authenticate", &request) {
         Ok(response) => Ok(Some(response.token)),

@@ -13,7 +13,7 @@ use fastrand::Rng;
 use prost::Message;
 use proto::etcdserverpb::TxnResponse;
 
-use super::job::Job;
+use super::job::{Job, Responses};
 use super::keys::Keys;
 use super::recorder::{OperationCounter, Recorder, Section};
 use super::{Command, RATE, ROOT, Run, TOTAL, VAL_SIZE};
@@ -77,7 +77,7 @@ fn run_without_lock(job: &Job<'_>, settings: Settings) -> Result<Recorder> {
         counter: OperationCounter::new("stm", job.count("total")),
         recorder: Recorder::new("stm"),
     };
-    job.drive(&mut load, job.clients(), job.count("rate"), true)?;
+    job.drive(&mut load, job.clients(), job.count("rate"), Responses::Keep)?;
     Ok(load.recorder)
 }
 
@@ -97,7 +97,8 @@ struct Settings {
 
 impl Settings {
     fn new(job: &Job<'_>) -> Result<Settings> {
-        let (keys, per_txn) = (job.flags.int("keys"), job.flags.int("keys-per-txn"));
+        let keys = job.flags.int("keys");
+        let per_txn = job.flags.int("keys-per-txn");
         let percent = job.flags.int("txn-wr-percent");
         if keys <= 0 {
             return Err(format!("expected positive --keys, got ({keys})").into());
@@ -108,6 +109,7 @@ impl Settings {
         if !(0..=keys).contains(&per_txn) {
             return Err(format!("expected --keys-per-txn between 0 and {keys}, got ({per_txn})").into());
         }
+
         let (checks_reads, checks_writes, is_serializable) = match job.flags.text("isolation") {
             "c" => (false, false, false),
             "r" => (true, false, false),

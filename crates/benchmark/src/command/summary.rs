@@ -32,6 +32,7 @@ pub fn report(measurement: &Measurement, precise: bool, sample: bool) -> String 
         let count = sorted.len() as f64;
         let average = sorted.iter().sum::<f64>() / count;
         let variance = sorted.iter().map(|latency| (latency - average).powi(2)).sum::<f64>() / count;
+
         text += "\nSummary:\n";
         for (label, seconds) in [
             ("Total", elapsed),
@@ -43,10 +44,12 @@ pub fn report(measurement: &Measurement, precise: bool, sample: bool) -> String 
             let _ = writeln!(text, "  {label}:\t{} secs.", number(seconds));
         }
         let _ = writeln!(text, "  Requests/sec:\t{}", number(count / elapsed));
+
         text += "\nResponse time histogram:\n";
         for (end, count, bar) in histogram(&sorted) {
             let _ = writeln!(text, "  {} [{count}]\t|{}", number(end), BAR.repeat(bar));
         }
+
         text += "\nLatency distribution:\n";
         for percent in PERCENTILES {
             if let Some(seconds) = percentile(&sorted, percent).filter(|seconds| *seconds > 0.0) {
@@ -57,6 +60,7 @@ pub fn report(measurement: &Measurement, precise: bool, sample: bool) -> String 
             text += &series::table(measurement);
         }
     }
+
     if !measurement.errors.is_empty() {
         text += "\nError distribution:\n";
         for (error, count) in &measurement.errors {
@@ -73,14 +77,14 @@ fn histogram(sorted: &[f64]) -> Vec<(f64, usize, usize)> {
     let step = (last - first) / HISTOGRAM_STEPS as f64;
     let mut ends: Vec<f64> = (0..HISTOGRAM_STEPS).map(|nth| first + step * nth as f64).collect();
     ends.push(*last);
+
+    let mut counts = Vec::with_capacity(ends.len());
     let mut below = 0;
-    let counts: Vec<usize> = ends
-        .iter()
-        .map(|end| {
-            let up_to = sorted.partition_point(|value| value <= end);
-            up_to - std::mem::replace(&mut below, up_to)
-        })
-        .collect();
+    for end in &ends {
+        let up_to = sorted.partition_point(|value| value <= end);
+        counts.push(up_to - below);
+        below = up_to;
+    }
     let most = counts.iter().max().copied().unwrap_or(0).max(1);
     ends.into_iter().zip(counts).map(|(end, count)| (end, count, count * BAR_LEN_MAX / most)).collect()
 }

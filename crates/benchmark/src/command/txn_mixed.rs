@@ -8,7 +8,7 @@ use fastrand::Rng;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{PutRequest, RangeRequest, RequestOp, TxnRequest};
 
-use super::job::Job;
+use super::job::{Job, Responses};
 use super::keys::Keys;
 use super::range::consistency;
 use super::recorder::{OperationCounter, Recorder, Section};
@@ -36,7 +36,8 @@ pub static COMMAND: Command = Command {
 };
 
 fn run(job: &Job<'_>) -> Result<Vec<Section>> {
-    let (keys, announcement) = (Keys::new(job.flags)?, consistency(job.flags, &COMMAND)?);
+    let keys = Keys::new(job.flags)?;
+    let announcement = consistency(job.flags, &COMMAND)?;
     let ratio = job.flags.text("rw-ratio");
     let ratio: f64 = ratio.parse().map_err(|_| format!("expected a number for --rw-ratio, got ({ratio})"))?;
     let end_key = Bytes::copy_from_slice(job.flags.text("end-key").as_bytes());
@@ -48,6 +49,7 @@ fn run(job: &Job<'_>) -> Result<Vec<Section>> {
         serializable: job.flags.text("consistency") == "s",
         ..RangeRequest::default()
     };
+
     let total = job.count("total");
     let mut mixed = MixedLoad {
         keys,
@@ -60,7 +62,8 @@ fn run(job: &Job<'_>) -> Result<Vec<Section>> {
         reads: Recorder::new("txn-mixed-read"),
         writes: Recorder::new("txn-mixed-write"),
     };
-    job.drive(&mut mixed, job.clients(), job.count("rate"), false)?;
+    job.drive(&mut mixed, job.clients(), job.count("rate"), Responses::Discard)?;
+
     let section = |before: String, recorder: Recorder| {
         let measurement = recorder.finish();
         let ended = measurement.timings.len() as u64 + measurement.errors.values().sum::<u64>();
@@ -95,7 +98,8 @@ impl Operations for MixedLoad {
         let operation = if is_read {
             Request::RequestRange(self.read.clone())
         } else {
-            let (key, value) = (self.keys.key(number), self.value.clone());
+            let key = self.keys.key(number);
+            let value = self.value.clone();
             Request::RequestPut(PutRequest { key, value, ..PutRequest::default() })
         };
         let success = vec![RequestOp { request: Some(operation) }];

@@ -18,7 +18,8 @@ pub static COMMAND: Command = Command {
 };
 
 fn run(job: &Job<'_>) -> Result<Vec<Section>> {
-    let (keys, puts) = (Keys::new(job.flags)?, job.count("txn-ops"));
+    let keys = Keys::new(job.flags)?;
+    let puts = job.count("txn-ops");
     if puts > keys.space {
         return Err(format!(
             "expected --txn-ops no larger than --key-space-size, got txn-ops({puts}) key-space-size({})",

@@ -7,7 +7,7 @@ use cli::Kind;
 use cli::flag::{default, flag};
 use proto::etcdserverpb::{PutRequest, PutResponse};
 
-use super::job::{Job, with_receiver};
+use super::job::{Job, Responses, with_receiver};
 use super::recorder::{Recorder, Section};
 use super::{Command, Run, STREAMS, servers};
 use crate::Result;
@@ -30,10 +30,12 @@ pub static COMMAND: Command = Command {
 };
 
 fn run(job: &Job<'_>) -> Result<Vec<Section>> {
-    let (events, watchers) = (job.count("events"), job.count("watchers"));
+    let events = job.count("events");
+    let watchers = job.count("watchers");
     let first_revision = put(job, events)?;
     let streams = job.count("streams").max(1) as usize;
     let mut watch_client = WatchClient::open(&job.targets, job.connections(), streams)?;
+
     let have_caught_up = AtomicBool::new(false);
     let mut gets = Gets { have_caught_up: &have_caught_up, recorder: Recorder::new("watch-get") };
     let catch_up = || {
@@ -43,7 +45,7 @@ fn run(job: &Job<'_>) -> Result<Vec<Section>> {
         have_caught_up.store(true, Ordering::Release);
         result
     };
-    with_receiver(catch_up, || job.drive(&mut gets, 1, 0, false))?;
+    with_receiver(catch_up, || job.drive(&mut gets, 1, 0, Responses::Discard))?;
     Ok(vec![Section::new("Get during watch summary:\n", gets.recorder.finish())])
 }
 

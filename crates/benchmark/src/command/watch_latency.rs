@@ -6,7 +6,7 @@ use bytes::Bytes;
 use cli::Kind;
 use cli::flag::{default, flag};
 
-use super::job::{Job, with_receiver};
+use super::job::{Job, Responses, with_receiver};
 use super::recorder::{Calls, OperationCounter, Recorder, Section};
 use super::{Command, KEY_SIZE, PUT_RATE, PUT_TOTAL, Run, STREAMS, VAL_SIZE};
 use crate::Result;
@@ -30,10 +30,11 @@ pub static COMMAND: Command = Command {
 };
 
 fn run(job: &Job<'_>) -> Result<Vec<Section>> {
-    let (streams, total) = (job.count("streams"), job.count("put-total"));
+    let streams = job.count("streams");
+    let total = job.count("put-total");
     let watchers = streams * job.count("watchers-per-stream");
-    let (key, value) =
-        (request::value(job.count("key-size") as usize), request::value(job.count("val-size") as usize));
+    let key = request::value(job.count("key-size") as usize);
+    let value = request::value(job.count("val-size") as usize);
     let mut watch_client = WatchClient::open(&job.targets, job.connections(), streams as usize)?;
     watch_client.prev_kv = job.flags.is_on("prevkv");
     watch_client.create(watchers, |_| (key.clone(), Bytes::new(), 0))?;
@@ -47,12 +48,13 @@ fn run(job: &Job<'_>) -> Result<Vec<Section>> {
     let mut events = Recorder::new("watch-latency-watch");
     let (received, ()) = with_receiver(
         || receive(&mut watch_client, watchers * total),
-        || job.drive(&mut puts, 1, job.count("put-rate"), false),
+        || job.drive(&mut puts, 1, job.count("put-rate"), Responses::Discard),
     )?;
     let puts = puts.recorder;
     let ends = puts.end_times();
     let puts = puts.finish();
     puts.check()?;
+
     for times in received {
         // The event may arrive before the response to the put.
         for (end, received) in ends.iter().zip(times) {

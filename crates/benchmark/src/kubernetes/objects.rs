@@ -42,7 +42,8 @@ impl Objects {
     pub const VALUE_BYTES_MIN: usize = size_of::<u32>();
 
     pub fn new(prefix: &str, count: usize, value_bytes: RangeInclusive<usize>) -> Objects {
-        let (content, random) = (request::value(*value_bytes.end()), Rng::with_seed(count as u64));
+        let content = request::value(*value_bytes.end());
+        let random = Rng::with_seed(count as u64);
         Objects {
             prefix: prefix.to_owned(),
             count,
@@ -104,7 +105,8 @@ impl Objects {
     /// Returns a request for a page that starts at a random object.
     pub(super) fn list(&mut self) -> Vec<u8> {
         let first = self.random.usize(..=self.count.saturating_sub(PAGE_KEYS));
-        let (key, range_end) = (self.key(first), prefix_end(self.prefix.as_bytes()));
+        let key = self.key(first);
+        let range_end = prefix_end(self.prefix.as_bytes());
         RangeRequest { key, range_end, limit: PAGE_KEYS as i64, ..RangeRequest::default() }.encode_to_vec()
     }
 

@@ -100,6 +100,7 @@ impl<'a> Run<'a> {
             self.send_due();
             self.receive(self.next_due())?;
         }
+
         while !self.calls.is_empty() || self.workload.caches.iter().any(|cache| cache.waiting_reads() > 0) {
             if self.end.elapsed() > DRAIN_TIMEOUT {
                 let responses = self.calls.values().filter(|call| !call.has_ended).count();

@@ -60,23 +60,26 @@ impl Nodes {
             [Kind::Renewal, Kind::Node, Kind::Pod, Kind::Event].map(|kind| (kind, self.model.stock(kind)));
         let progress =
             terminal::progress::steps("storing objects", kinds.iter().map(|(_, stock)| *stock as u64).sum());
+
         for (kind, stock) in kinds {
             let batch = (BATCH_BYTES / self.model.value_bytes(kind, 0)).clamp(1, request::TXN_OPS_MAX);
             for first in (0..stock).step_by(batch) {
                 if kind == Kind::Event && first / EVENTS_PER_LEASE >= self.leases.len() {
-                    // These events have all ages, and expire one lease after the other.
+                    // The stored events have all ages, so their leases expire one after the other.
                     let share = ((first + EVENTS_PER_LEASE) as f64 / stock as f64).min(1.0);
                     self.grant(
                         &mut client,
                         self.model.event_ttl.mul_f64(share).max(Duration::from_secs(10)),
                     )?;
                 }
+
                 let put =
                     |number| self.put(kind, self.model.key(kind, number, 0).into(), number, Duration::ZERO);
                 let txn = TxnRequest {
                     success: (first..stock.min(first + batch)).map(put).collect(),
                     ..TxnRequest::default()
                 };
+
                 self.revision =
                     request::revision(TxnResponse::decode(&*client.unary(request::TXN, &txn)?)?.header)?;
                 if let Some(objects) = self.objects.get_mut(kind as usize) {
@@ -89,6 +92,7 @@ impl Nodes {
                         },
                     );
                 }
+
                 progress.add(txn.success.len() as u64);
                 observer.check()?;
             }

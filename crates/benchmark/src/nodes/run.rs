@@ -19,7 +19,7 @@ use crate::{Result, request};
 /// Limit on the calls of each kind that are in progress.
 const CALLS_MAX: usize = 3000;
 /// A kubelet gives up on its renewal after this time. A request that could not be sent by then counts as failed.
-const PATIENCE: Duration = Duration::from_secs(10);
+const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for the remaining responses and events after the last request was due.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -44,7 +44,7 @@ struct Tally {
     succeeded: usize,
 }
 
-/// Its call has the number of its position.
+/// A watch of one kind on one server. The number of its call is its position in `Run::watches`.
 struct Watch {
     kind: Kind,
     cache: WatchCache,
@@ -75,7 +75,8 @@ impl<'a> Run<'a> {
         compaction_interval: Duration,
         observer: &'a mut dyn Observer,
     ) -> Result<Run<'a>> {
-        let (servers, revision) = (targets.len(), nodes.revision);
+        let servers = targets.len();
+        let revision = nodes.revision;
         let mut client = Client::connect_all(targets, servers * Kind::ALL.len(), true)?;
         let mut watches = Vec::new();
         for kind in Kind::WATCHED.into_iter().flat_map(|kind| std::iter::repeat_n(kind, servers)) {
@@ -83,6 +84,7 @@ impl<'a> Run<'a> {
             let stream = client.call(watches.len(), request::WATCH, watches.len() as u32, &watch, false);
             watches.push(Watch { kind, cache: WatchCache::new(stream, revision), events: 0 });
         }
+
         Ok(Run {
             nodes,
             observer,
@@ -110,6 +112,7 @@ impl<'a> Run<'a> {
                 .filter_map(|kind| self.send_due(kind, now))
                 .chain(next_progress_request)
                 .fold(now + CHECK_INTERVAL, Duration::min);
+
             let missing =
                 |watch: &Watch| self.tallies[watch.kind as usize].succeeded.saturating_sub(watch.events);
             match (self.calls.len(), self.watches.iter().map(missing).sum::<usize>()) {
@@ -155,25 +158,26 @@ impl<'a> Run<'a> {
 
     /// Returns the number of the object for a request.
     fn object_of(&self, kind: Kind, nth: usize) -> usize {
-        let (turn, objects) = match kind {
+        let (sequence, objects) = match kind {
             Kind::Event => return nth,
             Kind::Get => (nth, Kind::Node),
             // The writes of one pod are a second apart.
             Kind::Pod => (nth / POD_WRITES + nth % POD_WRITES * self.nodes.model.churn() as usize, kind),
             Kind::Renewal | Kind::Node => (nth, kind),
         };
-        turn * STRIDE % self.nodes.objects[objects as usize].len()
+        sequence * STRIDE % self.nodes.objects[objects as usize].len()
     }
 
     /// Returns when the next request of the kind is due, unless it waits for a response.
     fn send_due(&mut self, kind: Kind, now: Duration) -> Option<Duration> {
         loop {
             let Tally { next: nth, in_progress, .. } = self.tallies[kind as usize];
-            let (due, number) = (self.due(kind, nth), self.object_of(kind, nth));
+            let due = self.due(kind, nth);
+            let number = self.object_of(kind, nth);
             if due >= self.duration || due > now {
                 return (due < self.duration).then_some(due);
             }
-            if now > due + PATIENCE {
+            if now > due + SEND_TIMEOUT {
                 self.record(kind, nth, Err("not sent in time, because earlier requests are slow".into()));
             } else if in_progress >= CALLS_MAX
                 || self.nodes.objects.get(kind as usize).is_some_and(|all| all[number].is_busy)
@@ -194,12 +198,15 @@ impl<'a> Run<'a> {
             return self.send(Call::Revision(nth), request::RANGE, &request);
         }
 
-        let (mut generation, mut mod_revision, mut deletes) = (1, 0, false);
+        let mut generation = 1;
+        let mut mod_revision = 0;
+        let mut deletes = false;
         if let Some(object) = self.nodes.objects.get_mut(kind as usize).map(|all| &mut all[number]) {
             // The second write of a pod deletes it.
             generation = (object.writes + POD_WRITES - 2) / POD_WRITES;
             deletes = kind == Kind::Pod && object.writes % POD_WRITES == 1 && object.mod_revision != 0;
-            (mod_revision, object.is_busy) = (object.mod_revision, true);
+            mod_revision = object.mod_revision;
+            object.is_busy = true;
         }
         let key = Bytes::from(self.nodes.model.key(kind, number, generation));
         if kind == Kind::Get {
@@ -209,6 +216,7 @@ impl<'a> Run<'a> {
                 &RangeRequest { key, ..RangeRequest::default() },
             );
         }
+
         let change = if deletes {
             let delete = DeleteRangeRequest { key: key.clone(), ..DeleteRangeRequest::default() };
             RequestOp { request: Some(Request::RequestDeleteRange(delete)) }

@@ -76,6 +76,7 @@ impl Connection {
             }
             FlowControl::GrpcGo => frame::push_settings(&mut output, &[]),
         }
+
         Ok(Connection {
             socket,
             authority: target.address.clone(),
@@ -154,6 +155,7 @@ impl Connection {
             kind::CONTINUATION => return Err("CONTINUATION frames are not supported".into()),
             _ => {}
         }
+
         if matches!(frame.kind, kind::DATA | kind::HEADERS) && frame.has(flag::END_STREAM) {
             self.end(frame.stream, None, events);
         }
@@ -169,6 +171,7 @@ impl Connection {
         if self.flow_control == FlowControl::GrpcGo && !self.is_ping_outstanding {
             self.push_bandwidth_ping();
         }
+
         let Some(stream) = self.streams.iter_mut().find(|stream| stream.id == frame.stream) else {
             return Ok(());
         };
@@ -206,7 +209,9 @@ impl Connection {
             if id == setting::INITIAL_WINDOW_SIZE {
                 let delta = i64::from(value) - self.stream_window;
                 self.stream_window += delta;
-                self.streams.iter_mut().for_each(|stream| stream.window += delta);
+                for stream in &mut self.streams {
+                    stream.window += delta;
+                }
             }
         }
         frame::push(&mut self.output, kind::SETTINGS, flag::ACK, 0, &[]);
@@ -259,6 +264,7 @@ impl Transport for Connection {
         if length <= frame::PAYLOAD_MAX && self.blocked.is_empty() && self.fits_window(id, length) {
             return self.push_data(id, &[&prefix, message], last);
         }
+
         let whole = [&prefix[..], message].concat();
         let mut parts = whole.chunks(frame::PAYLOAD_MAX).peekable();
         while let Some(part) = parts.next() {

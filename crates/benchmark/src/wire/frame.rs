@@ -65,7 +65,8 @@ impl<'a> Frame<'a> {
         let mut padding = 0;
         if self.has(flag::PADDED) {
             let (length, rest) = content.split_first().ok_or("padded frame without padding length")?;
-            (padding, content) = (usize::from(*length), rest);
+            padding = usize::from(*length);
+            content = rest;
         }
         if self.kind == kind::HEADERS && self.has(flag::PRIORITY) {
             content = content.get(5..).ok_or("HEADERS frame too short for its priority")?;

@@ -39,6 +39,7 @@ impl Encoder {
     }
 }
 
+/// Appends an integer with a prefix of `prefix` bits (RFC 7541, section 5.1). `first` has the other bits of the first byte.
 fn push_number(first: u8, prefix: u32, number: usize, out: &mut Vec<u8>) {
     let most = (1usize << prefix) - 1;
     if number < most {

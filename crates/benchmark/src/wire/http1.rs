@@ -77,6 +77,7 @@ impl Transport for Http1Connection {
                 break;
             }
         }
+
         let Some((status, body)) = parse_response(&self.input[..self.filled])? else { return Ok(()) };
         self.filled = 0;
         let call = self.call;

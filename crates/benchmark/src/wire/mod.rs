@@ -143,6 +143,7 @@ impl Client {
             Err(nix::errno::Errno::EINTR) => {}
             other => other?,
         }
+
         for (index, must_read) in self.ready.drain(..) {
             if must_read {
                 self.connections[index].receive(events)?;
@@ -158,7 +159,8 @@ impl Client {
         for index in self.unwritten.drain(..) {
             let connection = &mut self.connections[index as usize];
             let full = connection.flush()?;
-            if std::mem::replace(&mut self.full[index as usize], full) != full {
+            let was_full = std::mem::replace(&mut self.full[index as usize], full);
+            if was_full != full {
                 self.poller.set_full(index as usize, connection.socket().as_fd(), full)?;
             }
         }
@@ -173,7 +175,8 @@ impl Client {
     /// Like [`Client::unary`], with an encoded request.
     pub fn unary_bytes(&mut self, method: &str, message: &[u8]) -> Result<Vec<u8>> {
         self.call(0, method, 0, message, true);
-        let (mut events, mut response) = (Vec::new(), Vec::new());
+        let mut events = Vec::new();
+        let mut response = Vec::new();
         loop {
             self.poll(CALL_TIMEOUT, &mut events)?;
             if events.is_empty() {

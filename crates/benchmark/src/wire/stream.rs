@@ -9,6 +9,7 @@ pub enum Event {
     Ended { call: u32, result: Result<(), String> },
 }
 
+/// Length of the prefix of a gRPC message: a flag for compression, and the length.
 const PREFIX: usize = 5;
 
 #[derive(Debug)]
@@ -58,6 +59,7 @@ impl Stream {
                 }
                 self.missing = self.length();
             }
+
             let (body, rest) = data.split_at(data.len().min(self.missing));
             if keep {
                 self.body.extend_from_slice(body);
@@ -67,6 +69,7 @@ impl Stream {
             if self.missing > 0 {
                 return;
             }
+
             let body = std::mem::take(&mut self.body);
             events.push(Event::Message { call: self.call, length: self.length(), body });
             self.prefix_len = 0;

@@ -60,6 +60,7 @@ pub fn run(job: &Job<'_>, settings: Settings, lock: Lock) -> Result<Recorder> {
     let targets = job.targets.iter().cycle().take(job.connections());
     let connect = |target| load.runtime.block_on(Client::connect(servers::options(job.flags, target)));
     let connections = targets.map(connect).collect::<std::result::Result<Vec<_>, _>>()?;
+
     std::thread::scope(|scope| -> Result<()> {
         let clients = connections.iter().cycle().take(job.clients());
         let clients = clients.map(|client| client.clone().with_timeout(None));

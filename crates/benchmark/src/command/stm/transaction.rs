@@ -56,8 +56,10 @@ impl Transaction {
                 written.iter().map(|key| compare_mod_revision(key, CompareResult::Less, self.revision + 1)),
             );
         }
+
         let put = |key: &Bytes| {
-            let (key, value) = (key.clone(), settings.value.clone());
+            let key = key.clone();
+            let value = settings.value.clone();
             operation(Request::RequestPut(PutRequest { key, value, ..PutRequest::default() }))
         };
         // In case of a conflict, the response has the keys for the next attempt.
@@ -80,7 +82,8 @@ impl Transaction {
         } else if response.succeeded {
             return true;
         } else if settings.is_serializable {
-            (self.read, self.revision) = (revisions.collect(), revision);
+            self.read = revisions.collect();
+            self.revision = revision;
         } else {
             self.read.clear();
         }
