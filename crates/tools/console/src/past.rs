@@ -56,6 +56,7 @@ enum Timeline {
     /// It serves only requests that name its timeline.
     Named,
 }
+
 /// The recent changes in the backup, oldest first.
 #[derive(Default)]
 pub struct Log {

@@ -83,6 +83,7 @@ impl Tree {
     pub fn records(&self, bucket: Bucket) -> Vec<(Bytes, Bytes)> {
         self.table(bucket).0
     }
+
     /// Returns the undamaged records of a small bucket, and whether these are all.
     pub fn table(&self, bucket: Bucket) -> (Vec<(Bytes, Bytes)>, bool) {
         let mut records = Vec::new();
@@ -105,6 +106,7 @@ enum Provenance {
     Backup,
     Unknown,
 }
+
 /// All that is left of a member.
 pub struct Evidence {
     pub(crate) input: Input,
@@ -304,6 +306,7 @@ impl Evidence {
     pub(crate) fn last_log_index(&self) -> u64 {
         self.log.last().0.0
     }
+
     /// Returns the last entry of which there is a trace.
     pub(crate) fn last_index(&self) -> u64 {
         self.trees.iter().map(|tree| tree.index).fold(self.log.known_index.max(self.named_index), u64::max)

@@ -112,7 +112,8 @@ pub fn finish(backend: &mut Backend, version: Option<Version>) -> Result<()> {
     Ok(backend.commit()?)
 }
 
-/// Copies `tree` to `out`, and applies the log. Returns `None` if the tree turns out to be damaged, or not to be the start of this log.
+/// Copies `tree` to `out`, and applies the log. Returns `None` if the tree turns out to be damaged, or not to be the
+/// start of this log.
 pub fn run(evidence: &Evidence, tree: Option<&Tree>, out: &Path) -> Result<Option<Replayed>> {
     let disk = &evidence.input.disk;
     let progress = evidence.input.progress;
@@ -197,6 +198,7 @@ fn copy(tree: &Tree, repairs: &Repairs, backend: &mut Backend, advance: Box<dyn 
     }
     written.map(|()| copied)
 }
+
 /// Returns whether the tree lacks nothing but clients' values.
 fn is_whole(tree: &Tree, repairs: &Repairs, advance: Box<dyn Fn(u64)>) -> bool {
     let mut is_valid = true;
@@ -213,7 +215,8 @@ fn is_whole(tree: &Tree, repairs: &Repairs, advance: Box<dyn Fn(u64)>) -> bool {
     })
 }
 
-/// Returns whether most revisions that both have are equal. Damage changes few of them, but a replay from the wrong tree changes all.
+/// Returns whether most revisions that both have are equal. Damage changes few of them, but a replay from the wrong
+/// tree changes all.
 fn has_same_history(tree: &Tree, result: &Backend) -> bool {
     let mut balance = 0_i64;
     tree.file.walk(&tree.root, Bucket::Key, &mut |record| {

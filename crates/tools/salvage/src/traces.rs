@@ -14,6 +14,7 @@ use crate::{keys, requests};
 
 /// A tree counts as whole if it has more than this many keys for each one that has vanished.
 const KEPT_PER_LEFTOVER: usize = 16;
+
 #[derive(Default)]
 pub struct Traces(BTreeMap<Bytes, Trace>);
 

@@ -46,6 +46,7 @@ impl Change<'_> {
         issued::record(folder, self.plan)?;
         Ok(own_keys)
     }
+
     fn validity_for(&self, name: &str) -> Validity {
         let is_rekeyed = self.revocation.rekeyed.iter().any(|rekeyed| rekeyed == name);
         Validity { replaces_keys: self.validity.replaces_keys || is_rekeyed, ..self.validity }

@@ -234,7 +234,6 @@ fn init(flags: &Flags, dir: &Path, members: &[Bytes]) -> Result<()> {
     folder.set(PLAN_FILE, serde_json::to_string_pretty(&plan)? + "\n")?;
 
     let changed = &folder.write()?;
-
     let run = report::Run {
         dir,
         changed,
@@ -301,6 +300,7 @@ fn begin_rotation(
     rotation::begin(folder, plan, step)?;
     Ok(checks)
 }
+
 fn read_configs(folder: &Folder, plan: &Plan) -> Result<Vec<String>> {
     let configs = plan.members.iter().map(|member| read_config(folder, member));
     configs.filter_map(Result::transpose).collect()

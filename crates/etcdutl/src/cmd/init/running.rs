@@ -64,7 +64,8 @@ async fn report(client: &Client) -> Result<Answer> {
     Ok(Answer::Report(serde_json::from_str(&json)?, list.members))
 }
 
-/// Names the clients that are connected only to the members that `plan` has just removed, and those of them that give no report.
+/// Names the clients that are connected only to the members that `plan` has just removed, and those of them that give
+/// no report.
 pub fn stranded_clients(folder: &Folder, plan: &Plan, removed: &[String]) -> Result<Vec<String>> {
     let is_leaving = |member: &Member| removed.contains(&member.name);
     let asked = Vec::from_iter(

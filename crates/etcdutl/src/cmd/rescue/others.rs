@@ -27,7 +27,8 @@ pub fn describe(member: &Member) -> String {
     format!("{} ({:x}, {})", member.name, member.id, member.peer_urls.join(",")).escape_debug().to_string()
 }
 
-/// Returns whether a peer URL accepts a connection. Nothing is sent, because a request would need the certificates of a peer.
+/// Returns whether a peer URL accepts a connection. Nothing is sent, because a request would need the certificates of
+/// a peer.
 fn is_listening(member: &Member) -> Result<bool, String> {
     for url in &member.peer_urls {
         let url = golang::Url::parse(url)?;

@@ -50,6 +50,7 @@ pub async fn events(
             "hasGap": has_gap,
         });
         output.send(message).await;
+
         let list = |kv: KeyValue| {
             total = total.saturating_add(1);
             events.truncate(EVENTS_MAX - 1);

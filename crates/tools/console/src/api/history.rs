@@ -33,6 +33,7 @@ enum End {
     /// Older versions are compacted.
     Compacted,
 }
+
 pub async fn list(source: &Source, Request { key: Key(key), before, search }: Request) -> Result<Value> {
     let mut before = match before {
         Some(revision) => revision,

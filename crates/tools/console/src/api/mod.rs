@@ -76,7 +76,8 @@ impl Api {
         api
     }
 
-    /// Executes a call. `is_trusted` is whether the user may see what the console reads by itself, such as the backup and metrics.
+    /// Executes a call. `is_trusted` is whether the user may see what the console reads by itself, such as the backup
+    /// and metrics.
     pub async fn call(&self, name: &str, body: &[u8], is_trusted: bool) -> Result<Reply> {
         let Api { source, monitor, streams, load, past, plans, .. } = self;
         let past = if past.has_backup() && !is_trusted { &past.without_backup() } else { &**past };

@@ -51,6 +51,7 @@ enum End {
     /// There are more than [`MATCHES_MAX`] matches.
     More,
 }
+
 pub async fn find(
     source: &Source,
     (state, Request { text, in_values, .. }): (State, Request),

@@ -53,7 +53,8 @@ impl AnswerSender {
 }
 
 impl Drop for AnswerSender {
-    /// Closes the connection after a partial message. If its visitor does not read, it would never reach the end of the answer.
+    /// Closes the connection after a partial message. If its visitor does not read, it would never reach the end of
+    /// the answer.
     fn drop(&mut self) {
         if self.is_within_message && !self.parts.is_closed() {
             self.hang_up.notify_one();

@@ -14,7 +14,8 @@ const PERIOD: Duration = Duration::from_secs(60);
 /// Older attempts are forgotten, because refusing all logins would lock everybody out.
 const ATTEMPTS_MAX: usize = 10_000;
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(2);
-/// Attempts for one name that wait in its queue. The last one must be checked before a proxy gives up, which is after a minute.
+/// Attempts for one name that wait in its queue. The last one must be checked before a proxy gives up, which is after
+/// a minute.
 const WAITING_MAX: usize = 16;
 /// Attempts that wait for any name. Each of them holds a connection.
 const ALL_WAITING_MAX: usize = 64;

@@ -136,7 +136,8 @@ fn text(head: &Parts, name: HeaderName) -> Option<&str> {
     str::from_utf8(headers(head, name).last()?).ok()
 }
 
-/// Browsers report in `Sec-Fetch-Site` where a request comes from. That header is also right behind a proxy that changes `Host`.
+/// Browsers report in `Sec-Fetch-Site` where a request comes from. That header is also right behind a proxy that
+/// changes `Host`.
 fn is_same_origin(head: &Parts, is_secure: bool) -> bool {
     if let Some(site) = text(head, HeaderName::from_static("sec-fetch-site")) {
         return site == "same-origin";
