@@ -131,7 +131,8 @@ fn leader(leader: Option<&election::LeaderKey>, action: Action) -> Keys {
 
 /// Returns the keys of a lease. If they exceed [`LEASE_KEYS_BYTES_MAX`], returns the smallest range that contains them.
 pub(super) fn lease_keys(action: Action, keys: &[Bytes]) -> Keys {
-    let (Some(first), Some(last)) = (keys.iter().min(), keys.iter().max()) else { return Keys::None };
+    let Some(first) = keys.iter().min() else { return Keys::None };
+    let Some(last) = keys.iter().max() else { return Keys::None };
 
     let mut operations = Operations::default();
     for key in keys {

@@ -13,7 +13,7 @@ use store::lease::Renewal;
 pub use forwarder::{BATCH_MAX, Forwarder};
 
 /// Pause before the next attempt.
-pub const RETRY: Duration = Duration::from_millis(50);
+pub const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// Limit on the checkpoints that one batch of renewals clears at a time.
 const CLEARING_MAX: usize = 1024;
 
@@ -65,7 +65,7 @@ pub async fn renew_local(
         }
 
         if checkpointed.is_empty() && unanswered(leases).next().is_some() {
-            engine.leases().wait_for_revocation(RETRY).await;
+            engine.leases().wait_for_revocation(RETRY_PAUSE).await;
         }
         let mut clearing =
             stream::iter(checkpointed).map(|id| clear_checkpoint(engine, id)).buffer_unordered(CLEARING_MAX);

@@ -3,8 +3,8 @@
 //! A request is converted to a gRPC call and passed to [`rpc::serve`], like a call from a connection. Admission,
 //! deadlines, permissions, budgets, metrics and the audit log therefore apply unchanged. No route has its own handler.
 //!
-//! A long range is counted first, and then converted while the client reads it. If it fails on the way, its JSON is incomplete, and a line
-//! with the error follows.
+//! A long range is counted first, and then converted while the client reads it. If it fails on the way, its JSON is
+//! incomplete, and a line with the error follows.
 
 mod errors;
 mod metadata;

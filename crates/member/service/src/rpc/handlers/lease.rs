@@ -11,7 +11,7 @@ use proto::etcdserverpb as pb;
 use store::Response;
 use tokio::time::Instant;
 
-use crate::leases::RETRY;
+use crate::leases::RETRY_PAUSE;
 use crate::member::Member;
 use crate::rpc::Call;
 
@@ -68,7 +68,7 @@ pub async fn wait_for_retry(member: &Member, deadline: Instant) -> Result<(), St
     if Instant::now() >= deadline {
         return Err(if member.leadership().has_leader() { status::TIMEOUT } else { status::NO_LEADER });
     }
-    tokio::time::sleep(RETRY).await;
+    tokio::time::sleep(RETRY_PAUSE).await;
     Ok(())
 }
 
