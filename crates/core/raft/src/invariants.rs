@@ -7,6 +7,7 @@ impl Raft {
     pub fn assert_invariants(&self) {
         self.assert_safe();
         self.log.assert_consistent();
+
         let membership = &self.tracker.membership;
         assert!(
             self.tracker.progress.keys().all(|id| membership.contains(*id)),
@@ -17,8 +18,10 @@ impl Raft {
             assert_eq!(self.vote, self.id, "a candidate or leader has voted for another member");
         }
         if self.role != Role::Leader {
-            return assert!(self.transferee.is_none(), "a follower transfers the leadership");
+            assert!(self.transferee.is_none(), "a follower transfers the leadership");
+            return;
         }
+
         assert_eq!(self.leader, self.id, "a leader follows another");
         assert_eq!(self.log.last_term(), self.term, "a leader has no entry of its term");
         for (id, progress) in &self.tracker.progress {
@@ -34,9 +37,10 @@ impl Raft {
         }
     }
 
-    /// Panics if the next write would take back a promise.
+    /// Panics if the next write would lower the term or the commit index, or change the vote within a term.
     pub(crate) fn assert_safe(&self) {
-        let (old, new) = (self.prev_hard_state, self.hard_state());
+        let old = self.prev_hard_state;
+        let new = self.hard_state();
         let keeps_vote = new.term > old.term || old.vote.is_none() || new.vote == old.vote;
         assert!(
             new.term >= old.term && new.commit >= old.commit && keeps_vote,

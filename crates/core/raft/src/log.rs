@@ -31,6 +31,11 @@ pub(crate) struct Log {
 /// Advice in the panic message after a conflict with a committed entry. Continuing would lose acknowledged writes.
 const CORRUPTED: &str = "the log of this member or of the leader was corrupted, truncated or lost; remove this member and add it again";
 
+/// Maximum number of entries for which [`Log::next_committed_entries`] allocates in advance.
+const PAGE_RESERVE_MAX: u64 = 1024;
+/// Unused capacity, in entries, that is too small to be worth releasing after a compaction.
+const CAPACITY_SLACK: usize = 1024;
+
 /// Returns how many of the first entries fit into `bytes_max`, but at least one.
 pub(crate) fn count_fitting<'a>(entries: impl Iterator<Item = &'a Entry>, bytes_max: usize) -> usize {
     let mut bytes = 0;
@@ -51,6 +56,7 @@ impl Log {
             }
             expected = expected.next();
         }
+
         let last = expected.prev();
         if applied > last {
             return Err(Error::AppliedBeyondLog { applied, last });
@@ -61,6 +67,7 @@ impl Log {
         if hard_state.commit > last {
             return Err(Error::CommitBeyondLog(hard_state.commit));
         }
+
         // The persisted commit index may be outdated, as it is not synced on its own. Applied entries are committed.
         let committed = hard_state.commit.max(applied);
         let unapplied = entries.iter().filter(|entry| entry.index > applied && entry.index <= committed);
@@ -81,7 +88,8 @@ impl Log {
 
     /// Panics unless the positions are in order.
     pub(crate) fn assert_ordered(&self) {
-        let (Log { start, applied, applying, committed, .. }, last) = (self, &self.last_index());
+        let Log { start, applied, applying, committed, .. } = self;
+        let last = &self.last_index();
         let Unstable { stable, submitted, .. } = &self.unstable;
         assert!(
             start.max(applied) <= applying
@@ -93,7 +101,7 @@ impl Log {
         );
     }
 
-    /// Panics unless the entries are consecutive, and the counted sizes are theirs.
+    /// Panics unless the entries are consecutive, and the byte counters match their sizes.
     pub(crate) fn assert_consistent(&self) {
         let mut last = (self.start, self.start_term);
         for Entry { index, term, .. } in &self.entries {
@@ -103,6 +111,7 @@ impl Log {
             );
             last = (*index, *term);
         }
+
         let bytes = |after, to| self.iter(after, to).map(Entry::size).sum::<usize>();
         assert_eq!(
             self.applying_bytes,
@@ -211,8 +220,10 @@ impl Log {
         if !self.matches(prev, prev_term) {
             return None;
         }
+
         let last_matching = Index(prev.0 + entries.len() as u64);
         assert!(entries.last().is_none_or(|entry| entry.index == last_matching), "gap in an append");
+
         // Only a conflict truncates the log. A delayed append would otherwise remove entries that were acknowledged.
         let existing = entries.iter().take_while(|entry| self.matches(entry.index, entry.term)).count();
         let new_entries = &entries[existing..];
@@ -222,6 +233,7 @@ impl Log {
                 "entry {} conflicts with committed entry: {CORRUPTED}",
                 first.index
             );
+
             let keep = first.index.prev();
             self.entries.truncate(self.position(first.index).unwrap_or(0));
             self.unstable.truncate(keep);
@@ -266,8 +278,9 @@ impl Log {
             if self.applying_bytes > 0 && self.applying_bytes + needed > bytes_max {
                 break;
             }
+
             if page.is_empty() {
-                page.reserve_exact((self.committed.0 - self.applying.0).min(1024) as usize);
+                page.reserve_exact((self.committed.0 - self.applying.0).min(PAGE_RESERVE_MAX) as usize);
             }
             debug_assert!(entry.index <= self.unstable.stable || !entry.changes_members());
             self.applying = entry.index;
@@ -312,11 +325,14 @@ impl Log {
         if index <= self.applied {
             return 0;
         }
-        let (mut bytes, mut payload) = (0, 0);
+
+        let mut bytes = 0;
+        let mut payload = 0;
         for entry in self.iter(self.applied, index) {
             bytes += entry.size();
             payload += entry.data.len();
         }
+
         self.applied = index;
         self.applying_bytes -= bytes;
         self.unapplied_bytes -= bytes;
@@ -335,12 +351,14 @@ impl Log {
         // The store can be ahead of the WAL, so an applied entry may still have to be written.
         let index = index.min(self.applied).min(self.unstable.stable);
         let (Some(term), Some(count)) = (self.term(index), self.position(index.next())) else { return };
+
         self.entries.drain(..count);
         self.spilled.clear();
         self.start = index;
         self.start_term = term;
         debug_assert!(self.entries.front().is_none_or(|entry| entry.index == self.first_index()));
-        if self.entries.capacity() > 4 * self.entries.len() + 1024 {
+
+        if self.entries.capacity() > 4 * self.entries.len() + CAPACITY_SLACK {
             self.entries.shrink_to(2 * self.entries.len());
         }
     }

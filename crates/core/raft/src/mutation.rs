@@ -49,7 +49,7 @@ pub enum Mutation {
     PauseIgnored,
     /// A read of the WAL that hangs does not count as a stall.
     HungLogReadIgnored,
-    /// A member that cannot serve never says so.
+    /// A member that cannot serve never reports its sickness.
     SicknessUnreported,
     /// A member tells others that it serves without having checked it.
     HealthUnchecked,

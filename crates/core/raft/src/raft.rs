@@ -5,6 +5,7 @@ use bytes::Bytes;
 use crate::config::Config;
 use crate::log::Log;
 use crate::read_index::ReadQueue;
+use crate::role::ElectionCause;
 use crate::tracker::{ProgressState, Tracker};
 use crate::{
     CAMPAIGN_TRANSFER, ConfChange, ConfChangeV2, ConfState, Entry, EntryKind, Error, Event, HardState, Index,
@@ -116,6 +117,7 @@ impl Raft {
         let log = Log::new(restored)?;
         let mut tracker = Tracker::new(config.inflight_count_max, config.inflight_bytes_max);
         tracker.set_membership(membership, log.last_index());
+
         let mut raft = Raft {
             id: config.id,
             term: hard_state.term,
@@ -153,6 +155,7 @@ impl Raft {
             events: Vec::new(),
             config,
         };
+
         // The recovery may raise the term, so it precedes the event that reports the term.
         raft.commit_earlier_conf_changes();
         raft.events = vec![Event::Membership(raft.conf_state()), Event::Became(raft.role, raft.term)];
@@ -181,11 +184,13 @@ impl Raft {
         if !self.check_term(&message) {
             return;
         }
+
         // The handlers below assume that a higher term has been adopted. Only a pre-vote is about a future term.
         assert!(
             message.term <= self.term
                 || matches!(message.kind, MessageKind::PreVote | MessageKind::PreVoteResp)
         );
+
         match message.kind {
             MessageKind::Hup => self.campaign(),
             MessageKind::Vote | MessageKind::PreVote => self.handle_vote_request(&message),
@@ -205,6 +210,7 @@ impl Raft {
             return message.kind.is_local()
                 || matches!(message.kind, Prop | ReadIndex | TransferLeader | ReadIndexResp);
         }
+
         if message.term > self.term {
             if matches!(message.kind, Vote | PreVote) && self.is_in_leader_lease(message) {
                 return false;
@@ -252,6 +258,7 @@ impl Raft {
         if self.ticks_since_term_jump < self.config.election_ticks {
             return false;
         }
+
         self.ticks_since_term_jump = 0;
         if distance > TERM_JUMP_MAX {
             self.become_follower(Term(self.term.0 + TERM_JUMP_MAX), MemberId::NONE);
@@ -276,16 +283,12 @@ impl Raft {
             || (self.vote.is_none() && self.leader.is_none())
             || (is_pre_vote && request.term > self.term);
         let is_up_to_date = self.log.is_up_to_date(request.index, request.log_term);
-        let covers_loss = self.loss.is_none_or(|loss| {
-            // An entry of a later leader follows all that were committed before. Term 0 stands for an unknown one.
-            let has_later_entry = loss.term > Term(0) && request.log_term > loss.term;
-            let is_restored_alike = self.restore == Some((request.index, request.log_term));
-            has_later_entry || is_restored_alike || request.from == loss.leader && request.index >= loss.index
-        });
+        let covers_loss = self.loss.is_none_or(|loss| self.candidate_covers(loss, request));
         let grant = can_vote && is_up_to_date && covers_loss;
         if !grant {
             self.commit_from_vote(request);
         }
+
         let kind = if is_pre_vote { MessageKind::PreVoteResp } else { MessageKind::VoteResp };
         let mut response = self.message(kind, request.from);
         if grant {
@@ -300,8 +303,18 @@ impl Raft {
             response.reject = true;
             response.entries = vec![self.log.last_committed()];
         }
+
         // If the response left before the vote is durable, this member could crash and vote again in the same term.
         self.send_after_persist(response);
+    }
+
+    /// Returns whether the candidate that sent `request` may get the vote of this member despite `loss`.
+    fn candidate_covers(&self, loss: Loss, request: &Message) -> bool {
+        // An entry of a later leader follows all that were committed before. Term 0 stands for an unknown term.
+        let has_later_entry = loss.term > Term(0) && request.log_term > loss.term;
+        let has_same_restore = self.restore == Some((request.index, request.log_term));
+        let is_leader_with_entries = request.from == loss.leader && request.index >= loss.index;
+        has_later_entry || has_same_restore || is_leader_with_entries
     }
 
     /// Enters `term`, or stays in it, and clears all state that belongs to a leader or an election.
@@ -312,6 +325,7 @@ impl Raft {
             self.term = term;
             self.vote = MemberId::NONE;
         }
+
         self.leader = MemberId::NONE;
         self.election_elapsed = 0;
         self.heartbeat_elapsed = 0;
@@ -323,6 +337,7 @@ impl Raft {
         self.append_due = false;
         // If a later term confirmed a pending read, its index could miss the writes of another leader.
         self.reads.clear();
+
         let next = self.log.last_index().next();
         for progress in self.tracker.progress.values_mut() {
             progress.reset(next);
@@ -341,8 +356,9 @@ impl Raft {
             && self.tracker.membership.voters.contains(self.id)
     }
 
-    /// Returns the proof that this member lacks entries that it had acknowledged. It could help to elect a leader without
-    /// them, so it does not campaign, and votes only for a member that has them all. The caller must store this.
+    /// Returns the proof that this member lacks entries that it had acknowledged. Such a member could help to elect a
+    /// leader without those entries, so it does not campaign, and votes only for a member that has them all. The caller
+    /// must persist the proof.
     pub fn loss(&self) -> Option<Loss> {
         self.loss
     }
@@ -355,7 +371,7 @@ impl Raft {
     /// Declares that the log has nothing but a restore from a backup. Members with such a log elect each other despite a
     /// [`Raft::loss`]: a quorum of them is what a restore of the whole cluster leaves. Must follow [`Raft::restore_loss`].
     pub fn mark_restored(&mut self) {
-        // The entries of their cluster must count as later than the loss.
+        // The entries of the restored cluster must have a later term than the loss.
         if let Some(loss) = self.loss.filter(|loss| loss.term > self.term) {
             self.reset(loss.term);
         }
@@ -384,7 +400,7 @@ impl Raft {
     /// Starts an election immediately if this member is allowed to.
     pub fn campaign(&mut self) {
         if !self.abstains() {
-            self.start_election(false);
+            self.start_election(ElectionCause::Timeout);
         }
     }
 
@@ -401,7 +417,9 @@ impl Raft {
     /// Gives up the leadership at once. `successor` is asked to campaign, although it may lack the last entries.
     pub fn step_down(&mut self, successor: Option<MemberId>) {
         // The request goes first, because it also sends the due appends, which `become_follower` cancels.
-        successor.into_iter().for_each(|to| self.send_timeout_now(to));
+        if let Some(to) = successor {
+            self.send_timeout_now(to);
+        }
         self.become_follower(self.term, MemberId::NONE);
     }
 
@@ -424,7 +442,8 @@ impl Raft {
         match self.role {
             Role::Leader => self.append_proposals(entries),
             Role::Follower if !self.leader.is_none() => {
-                let (kind, to) = (MessageKind::Prop, self.leader);
+                let kind = MessageKind::Prop;
+                let to = self.leader;
                 self.send(Message { kind, to, term, entries, ..Message::default() });
                 Ok(())
             }

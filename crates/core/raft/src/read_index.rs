@@ -66,11 +66,14 @@ impl ReadQueue {
     }
 
     pub(crate) fn count_beat(&mut self) {
-        self.pending.iter_mut().for_each(|pending| pending.beats = pending.beats.saturating_add(1));
+        for pending in &mut self.pending {
+            pending.beats = pending.beats.saturating_add(1);
+        }
         self.is_slow |= self.pending.front().is_some_and(|pending| pending.beats >= SLOW_BEATS);
     }
 
-    /// Returns whether requests wait for links that may be full, on which more messages would only make them wait longer.
+    /// Returns whether requests are pending while confirmations are slow. The links may then be full, and more
+    /// messages would only delay the requests further.
     pub(crate) fn is_backed_up(&self) -> bool {
         self.is_slow && !self.pending.is_empty()
     }
@@ -96,13 +99,19 @@ impl ReadQueue {
         if position > last_position {
             return Vec::new();
         }
+
         let acked = self.acked.entry(from).or_default();
         *acked = position.max(*acked);
-        let reached = |id| if id == own { last_position } else { self.acked.get(&id).copied().unwrap_or(0) };
-        let reached = voters.highest_reached(reached).min(last_position);
+
+        let position_of =
+            |id| if id == own { last_position } else { self.acked.get(&id).copied().unwrap_or(0) };
+        let reached = voters.highest_reached(position_of).min(last_position);
         let count = reached.saturating_sub(self.confirmed);
         self.confirmed += count;
-        if let Some(oldest) = self.pending.front().filter(|_| count > 0) {
+
+        if count > 0
+            && let Some(oldest) = self.pending.front()
+        {
             self.is_slow = oldest.beats >= SLOW_BEATS;
         }
         self.pending.drain(..usize::try_from(count).unwrap_or(0)).collect()

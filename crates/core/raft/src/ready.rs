@@ -62,6 +62,7 @@ impl Raft {
     pub fn ready(&mut self) -> Ready {
         self.assert_safe();
         self.send_due_appends();
+
         let is_last_removal = self.has_committed_last_removal();
         self.commit_sync |= is_last_removal;
         let mut ready = Ready {
@@ -71,6 +72,7 @@ impl Raft {
             events: std::mem::take(&mut self.events),
             ..Ready::default()
         };
+
         if is_last_removal {
             self.barrier = ready.persist.as_ref().map(|persist| persist.seq);
         }
@@ -79,6 +81,7 @@ impl Raft {
                 self.log.next_committed_entries(self.config.applying_bytes_max, self.config.ahead_bytes_max);
             ready.messages = std::mem::take(&mut self.messages);
         }
+
         let soft_state = self.soft_state();
         if soft_state != self.prev_soft_state {
             self.prev_soft_state = soft_state;
@@ -87,15 +90,17 @@ impl Raft {
         ready
     }
 
-    /// Returns whether this leader has just committed the removal of the only other voter. That one stops when it hears of
-    /// this. If the leader then forgot the commit in a crash, it would wait for that vote for ever.
+    /// Returns whether this leader has just committed the removal of the only other voter. That voter stops when it
+    /// learns of the commit. If the leader then lost its commit index in a crash, it would wait for that vote for ever.
     fn has_committed_last_removal(&self) -> bool {
-        let mut others =
-            self.tracker.progress.iter().filter(|(id, progress)| **id != self.id && !progress.is_learner);
         if self.role != Role::Leader || self.pending_conf_index <= self.synced_commit {
             return false;
         }
-        let (Some((other, _)), None) = (others.next(), others.next()) else { return false };
+
+        let mut other_voters =
+            self.tracker.progress.iter().filter(|(id, progress)| **id != self.id && !progress.is_learner);
+        let (Some((other, _)), None) = (other_voters.next(), other_voters.next()) else { return false };
+
         let entries = self.log.iter(self.synced_commit, self.log.committed);
         entries
             .filter(|entry| entry.kind == EntryKind::ConfChange)
@@ -125,6 +130,7 @@ impl Raft {
             self.messages.extend(send);
             return None;
         }
+
         self.prev_hard_state = hard_state;
         let last = self.log.last_index();
         let seq = self.log.unstable.begin(last, snapshot.clone(), to_self);
@@ -149,7 +155,10 @@ impl Raft {
 
     /// Acknowledges that all writes up to `seq` are synced.
     pub fn on_persisted(&mut self, seq: u64) {
-        self.barrier.take_if(|barrier| *barrier <= seq);
+        if self.barrier.is_some_and(|barrier| barrier <= seq) {
+            self.barrier = None;
+        }
+
         let finished = self.log.finish_writes(seq);
         if finished.restore.is_some() && !self.log.unstable.has_pending_snapshot() {
             self.restored = finished.restore;

@@ -15,11 +15,14 @@ impl Raft {
         if is_initial || self.has_mutation(Mutation::EarlierChangeUncommitted) {
             return;
         }
+
         let changes: Vec<_> = entries().filter(|entry| entry.changes_members()).collect();
         let [.., &Entry { index, .. }, &Entry { term, .. }] = changes[..] else { return };
+        // `index` belongs to the last change but one, and `term` to the leader that appended the last change.
         // As with an append, the commit index is only taken together with the term of its leader.
         if term > self.term {
-            (self.term, self.vote) = (term, MemberId::NONE);
+            self.term = term;
+            self.vote = MemberId::NONE;
         }
         self.log.commit_to(index);
     }

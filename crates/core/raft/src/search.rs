@@ -2,6 +2,7 @@
 
 use std::hash::{Hash, Hasher};
 
+use crate::role::ElectionCause;
 use crate::{MemberId, Raft, Role};
 
 /// A timer that [`Raft::tick`] advances.
@@ -23,7 +24,7 @@ impl Raft {
             (Timeout::Heartbeat, Role::Leader) => self.send_heartbeats(),
             (Timeout::Lease, Role::Follower) => self.election_elapsed = self.config.election_ticks,
             (Timeout::Election, Role::Leader) => self.become_follower(self.term, MemberId::NONE),
-            (Timeout::Election, _) => self.start_election(false),
+            (Timeout::Election, _) => self.start_election(ElectionCause::Timeout),
             _ => {}
         }
     }

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use crate::raft::Raft;
+use crate::role::IfEmpty;
 use crate::tracker::ProgressState;
 use crate::{Entry, Index, MemberId, Message, MessageKind, Role, Term};
 
@@ -42,7 +43,8 @@ impl Spilled {
     fn push(&mut self, prev: (Index, Term), entry: &Entry, bytes_max: usize) {
         match self.0.back_mut() {
             Some(batch) if batch.term == entry.term && batch.bytes + entry.size() <= bytes_max => {
-                (batch.last, batch.bytes) = (entry.index, batch.bytes + entry.size());
+                batch.last = entry.index;
+                batch.bytes += entry.size();
             }
             _ => self.0.push_back(Batch { prev, last: entry.index, term: entry.term, bytes: entry.size() }),
         }
@@ -73,16 +75,19 @@ impl Raft {
         let mut spilled = std::mem::take(&mut self.log.spilled);
         let start = self.log.first_index().prev();
         let mut prev = (start, self.log.term(start).unwrap_or_default());
+
         for entry in self.log.iter(start, index) {
             spilled.push(prev, entry, bytes_max);
             prev = (entry.index, entry.term);
         }
+
         self.log.compact(index);
         self.log.spilled = spilled;
     }
 
-    /// Takes the entries that the WAL has before the first available one as spilled. `ends` has the first entry of the WAL, and
-    /// then the last entry of each batch, of about the size of an append. Has no effect unless they lead to the known entries.
+    /// Treats the entries that the WAL has before the first available one as spilled. `ends` has the first entry of the
+    /// WAL, and then the last entry of each batch, of about the size of an append. Has no effect unless these entries
+    /// connect to the known ones.
     pub fn restore_spilled(&mut self, ends: &[(Index, Term)]) {
         let start = self.log.first_index().prev();
         let in_memory = (start, self.log.term(start).unwrap_or_default());
@@ -141,36 +146,37 @@ impl Raft {
 
     /// Sends the entries of a read. If they are incomplete, the follower gets a snapshot instead.
     pub fn on_log_read(&mut self, read: LogRead, mut entries: Vec<Entry>) {
-        if !entries
-            .iter()
-            .map(|entry| (entry.index.0, entry.term))
-            .eq((read.first.0..=read.last.0).map(|index| (index, read.term)))
-        {
+        let actual = entries.iter().map(|entry| (entry.index.0, entry.term));
+        let expected = (read.first.0..=read.last.0).map(|index| (index, read.term));
+        if !actual.eq(expected) {
             // The batch may have grown since the request.
             let found = self.log.spilled.find(read.peer, read.first);
             self.release_spilled(found.map_or(Index(0), |(_, grown)| grown.last));
         }
+
         let append = Message { commit: self.log.committed, ..self.message(MessageKind::App, read.peer) };
         let Some(progress) = self.tracker.progress.get_mut(&read.peer) else { return };
         progress.awaits_read = false;
         if self.role != Role::Leader {
             return;
         }
+
         while progress.state == ProgressState::Replicate
             && entries.first().is_some_and(|entry| entry.index == progress.next)
             && let Some((log_term, _)) = self.log.spilled.find(read.peer, progress.next)
         {
             let count = crate::log::count_fitting(entries.iter(), self.config.message_bytes_max);
-            let (index, entries) = (progress.next.prev(), Vec::from_iter(entries.drain(..count)));
+            let index = progress.next.prev();
+            let entries = Vec::from_iter(entries.drain(..count));
             progress.record_append(count, entries.iter().map(Entry::size).sum(), append.commit);
             self.messages.push(Message { index, log_term, entries, ..append.clone() });
         }
-        while self.send_append(read.peer, false) {}
+        self.send_remaining_appends(read.peer);
     }
 
     /// Like [`Raft::send_append`], if the next entry for `to` is not in memory. Probes carry no entries, so nothing is
     /// read for a follower that does not respond.
-    pub(crate) fn send_spilled(&mut self, to: MemberId, even_if_empty: bool) -> bool {
+    pub(crate) fn send_spilled(&mut self, to: MemberId, if_empty: IfEmpty) -> bool {
         if self.choose_snapshot(to) {
             return self.send_snapshot(to);
         }
@@ -178,6 +184,7 @@ impl Raft {
         let Some((log_term, read)) = self.log.spilled.find(to, progress.next) else {
             return self.send_snapshot(to);
         };
+
         if progress.state == ProgressState::Replicate
             && !progress.inflights.is_full()
             && !progress.awaits_read
@@ -185,11 +192,14 @@ impl Raft {
             progress.awaits_read = true;
             self.log_reads.push(read);
         }
-        if even_if_empty {
-            let (index, commit) = (read.first.prev(), self.log.committed);
-            progress.record_append(0, 0, commit);
-            self.send(Message { index, log_term, commit, ..self.message(MessageKind::App, to) });
+
+        if if_empty == IfEmpty::Skip {
+            return false;
         }
-        even_if_empty
+        let index = read.first.prev();
+        let commit = self.log.committed;
+        progress.record_append(0, 0, commit);
+        self.send(Message { index, log_term, commit, ..self.message(MessageKind::App, to) });
+        true
     }
 }

@@ -88,11 +88,14 @@ pub struct Entry {
     pub data: Bytes,
 }
 
+/// Approximate encoded size of an entry without its payload.
+const ENTRY_OVERHEAD_BYTES: usize = 24;
+
 impl Entry {
     /// Returns the approximate encoded size in bytes, used for all size limits of this crate.
     #[must_use]
     pub fn size(&self) -> usize {
-        self.data.len() + 24
+        self.data.len() + ENTRY_OVERHEAD_BYTES
     }
 
     /// Returns whether the entry is a conf change.

@@ -46,6 +46,7 @@ pub(crate) fn apply(old: &Membership, change: &ConfChangeV2) -> Result<Membershi
             return Err(Error::BadConfChange("more than one voter changed without entering joint config"));
         }
     }
+
     if new.voters.incoming.is_empty() {
         return Err(Error::BadConfChange("removed all voters"));
     }
@@ -114,7 +115,8 @@ fn leave_joint(membership: &mut Membership) -> Result<(), Error> {
 }
 
 fn differing_voters(old: &Membership, new: &Membership) -> usize {
-    let (old, new) = (&old.voters.incoming, &new.voters.incoming);
+    let old = &old.voters.incoming;
+    let new = &new.voters.incoming;
     let removed = old.voters().iter().filter(|id| !new.contains(**id)).count();
     let added = new.voters().iter().filter(|id| !old.contains(**id)).count();
     removed + added

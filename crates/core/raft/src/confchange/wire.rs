@@ -8,6 +8,11 @@ use prost::encoding::{decode_varint, encode_varint};
 
 use crate::{ConfChange, ConfChangeKind, ConfChangeV2, MemberId, Transition};
 
+/// The key of a protobuf field has the wire type in its lowest bits, and the field number above them.
+const WIRE_TYPE_BITS: u32 = 3;
+const WIRE_TYPE_MASK: u64 = (1 << WIRE_TYPE_BITS) - 1;
+
+// The wire types of protobuf.
 const VARINT: u64 = 0;
 const FIXED64: u64 = 1;
 const BYTES: u64 = 2;
@@ -102,7 +107,8 @@ impl ConfChangeV2 {
 }
 
 fn decode_single(data: &[u8]) -> Option<(ConfChangeKind, MemberId)> {
-    let (mut kind, mut id) = (ConfChangeKind::AddNode, MemberId::NONE);
+    let mut kind = ConfChangeKind::AddNode;
+    let mut id = MemberId::NONE;
     each_field(data, |field, value| {
         match (field, value) {
             (1, Value::Number(number)) => kind = ConfChangeKind::from_number(number)?,
@@ -124,11 +130,12 @@ enum Value<'a> {
 fn each_field<'a>(mut data: &'a [u8], mut visit: impl FnMut(u64, Value<'a>) -> Option<()>) -> Option<()> {
     while !data.is_empty() {
         let key = decode_varint(&mut data).ok()?;
-        match key & 7 {
-            VARINT => visit(key >> 3, Value::Number(decode_varint(&mut data).ok()?))?,
+        let field = key >> WIRE_TYPE_BITS;
+        match key & WIRE_TYPE_MASK {
+            VARINT => visit(field, Value::Number(decode_varint(&mut data).ok()?))?,
             BYTES => {
                 let length = usize::try_from(decode_varint(&mut data).ok()?).ok()?;
-                visit(key >> 3, Value::Bytes(data.split_off(..length)?))?;
+                visit(field, Value::Bytes(data.split_off(..length)?))?;
             }
             FIXED64 => drop(data.split_off(..8)?),
             FIXED32 => drop(data.split_off(..4)?),
@@ -139,12 +146,12 @@ fn each_field<'a>(mut data: &'a [u8], mut visit: impl FnMut(u64, Value<'a>) -> O
 }
 
 fn put_number(out: &mut Vec<u8>, field: u64, value: u64) {
-    encode_varint(field << 3 | VARINT, out);
+    encode_varint(field << WIRE_TYPE_BITS | VARINT, out);
     encode_varint(value, out);
 }
 
 fn put_bytes(out: &mut Vec<u8>, field: u64, value: &[u8]) {
-    encode_varint(field << 3 | BYTES, out);
+    encode_varint(field << WIRE_TYPE_BITS | BYTES, out);
     encode_varint(value.len() as u64, out);
     out.extend_from_slice(value);
 }

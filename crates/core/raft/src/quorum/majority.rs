@@ -42,24 +42,29 @@ impl Majority {
         if count == 0 {
             return u64::MAX;
         }
-        let (mut inline, mut heap) = ([0; INLINE_MAX], Vec::new());
+
+        let mut inline = [0; INLINE_MAX];
+        let mut heap = Vec::new();
         let numbers: &mut [u64] = if count <= INLINE_MAX {
             &mut inline[..count]
         } else {
             heap.resize(count, 0);
             &mut heap
         };
+
         for (number, voter) in numbers.iter_mut().zip(&self.voters) {
             *number = reached_by(*voter);
         }
         numbers.sort_unstable();
-        numbers[count - (count / 2 + 1)]
+        let quorum = count / 2 + 1;
+        numbers[count - quorum]
     }
 
     /// Counts votes; `None` is a missing vote.
     pub(crate) fn vote_result(&self, vote_of: impl Fn(MemberId) -> Option<bool>) -> VoteResult {
         let needed = self.voters.len() / 2 + 1;
-        let (mut yes, mut missing) = (0, 0);
+        let mut yes = 0;
+        let mut missing = 0;
         for voter in &self.voters {
             match vote_of(*voter) {
                 Some(true) => yes += 1,
@@ -67,6 +72,7 @@ impl Majority {
                 None => missing += 1,
             }
         }
+
         if yes >= needed || self.voters.is_empty() {
             VoteResult::Won
         } else if yes + missing >= needed {

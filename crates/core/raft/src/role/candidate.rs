@@ -8,20 +8,30 @@ use crate::raft::Raft;
 use crate::ready::Event;
 use crate::{CAMPAIGN_TRANSFER, MemberId, Message, MessageKind, Role, Term};
 
+/// The reason for an election.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum ElectionCause {
+    /// The election timeout has expired, or the caller has asked for an election.
+    Timeout,
+    /// The leader transfers its leadership to this member.
+    Transfer,
+}
+
 impl Raft {
     /// Starts an election, unless this member is the leader, is not promotable or has unapplied membership changes.
     /// Elections caused by a leadership transfer skip the pre-vote, because the leader itself requested them.
-    pub(crate) fn start_election(&mut self, transfer: bool) {
+    pub(crate) fn start_election(&mut self, cause: ElectionCause) {
         let can_campaign =
             self.is_promotable() && !self.log.has_unapplied_membership() && self.term.0 < u64::MAX;
         if self.role == Role::Leader || !can_campaign {
             return;
         }
+
         self.events.push(Event::Campaign(self.term));
-        if self.config.pre_vote && !transfer {
+        if self.config.pre_vote && cause == ElectionCause::Timeout {
             self.run_pre_vote();
         } else {
-            self.run_election(transfer);
+            self.run_election(cause);
         }
     }
 
@@ -30,6 +40,7 @@ impl Raft {
         self.leader = MemberId::NONE;
         self.events.push(Event::Became(self.role, self.term));
         self.tracker.clear_votes();
+
         let next_term = Term(self.term.0 + 1);
         for message in self.vote_requests(MessageKind::PreVote, next_term, Bytes::new()) {
             self.send(message);
@@ -38,23 +49,29 @@ impl Raft {
         self.count_vote(self.id, true);
     }
 
-    pub(super) fn run_election(&mut self, transfer: bool) {
+    pub(super) fn run_election(&mut self, cause: ElectionCause) {
         self.reset(Term(self.term.0 + 1));
         self.role = Role::Candidate;
         self.events.push(Event::Became(self.role, self.term));
         self.vote = self.id;
-        let context = if transfer { Bytes::from_static(CAMPAIGN_TRANSFER) } else { Bytes::new() };
+
+        let context = match cause {
+            ElectionCause::Timeout => Bytes::new(),
+            ElectionCause::Transfer => Bytes::from_static(CAMPAIGN_TRANSFER),
+        };
         // The requests carry the new term and the end of the log, which must both be persisted first.
         for message in self.vote_requests(MessageKind::Vote, self.term, context) {
             self.send_after_persist(message);
         }
+
         let own = self.message(MessageKind::VoteResp, self.id);
         self.send_after_persist(own);
     }
 
     fn vote_requests(&self, kind: MessageKind, term: Term, context: Bytes) -> Vec<Message> {
         let others = self.tracker.membership.voters.voters().into_iter().filter(|id| *id != self.id);
-        let (index, log_term) = (self.log.last_index(), self.log.last_term());
+        let index = self.log.last_index();
+        let log_term = self.log.last_term();
         let entries = vec![self.log.last_committed()];
         let request =
             Message { term, index, log_term, entries, context, ..self.message(kind, MemberId::NONE) };
@@ -65,16 +82,18 @@ impl Raft {
     /// leader, this is the only way to learn that a conf change is committed (docs/consensus.md).
     pub(crate) fn commit_from_vote(&mut self, message: &Message) {
         let [committed] = message.entries.as_slice() else { return };
-        let has_entry = self.log.matches(committed.index, committed.term)
-            || (self.has_mutation(Mutation::VoteCommitUnmatched) && committed.index <= self.log.last_index());
-        if self.role == Role::Leader
-            || committed.index <= self.log.committed
-            || !self.may_be_voter(message.from)
-            || !has_entry
-            || self.has_mutation(Mutation::VoteCommitIgnored)
-        {
+        if self.role == Role::Leader || committed.index <= self.log.committed {
             return;
         }
+        if !self.may_be_voter(message.from) {
+            return;
+        }
+        let has_entry = self.log.matches(committed.index, committed.term)
+            || (self.has_mutation(Mutation::VoteCommitUnmatched) && committed.index <= self.log.last_index());
+        if !has_entry || self.has_mutation(Mutation::VoteCommitIgnored) {
+            return;
+        }
+
         // As with an append, the commit index is only taken together with the sender's term. Otherwise this member could
         // acknowledge the entry to an older leader. A pre-vote request carries the term after the sender's.
         let term = Term(message.term.0 - u64::from(message.kind == MessageKind::PreVote));
@@ -84,6 +103,7 @@ impl Raft {
             }
             self.become_follower(term, MemberId::NONE);
         }
+
         self.log.commit_to(committed.index);
         // The election was started with a membership that is now known to be outdated.
         if self.role != Role::Follower && self.log.has_unapplied_membership() {
@@ -110,7 +130,7 @@ impl Raft {
 
     pub(super) fn count_vote(&mut self, from: MemberId, granted: bool) {
         match self.tracker.record_vote(from, granted) {
-            VoteResult::Won if self.role == Role::PreCandidate => self.run_election(false),
+            VoteResult::Won if self.role == Role::PreCandidate => self.run_election(ElectionCause::Timeout),
             VoteResult::Won => self.become_leader(),
             // This is also correct for a pre-candidate, because a pre-vote does not change the term.
             VoteResult::Lost => self.become_follower(self.term, MemberId::NONE),

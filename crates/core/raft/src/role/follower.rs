@@ -1,5 +1,6 @@
 //! Follower: handles appends, heartbeats and snapshots from the leader and forwards requests to it.
 
+use super::ElectionCause;
 use crate::mutation::Mutation;
 use crate::raft::Raft;
 use crate::ready::Event;
@@ -30,10 +31,11 @@ impl Raft {
             MessageKind::Prop | MessageKind::ReadIndex | MessageKind::TransferLeader => {
                 self.forward_to_leader(message)
             }
-            MessageKind::TimeoutNow => self.start_election(true),
+            MessageKind::TimeoutNow => self.start_election(ElectionCause::Transfer),
             MessageKind::ReadIndexResp if message.from == self.leader => {
                 if let [request] = message.entries.as_slice() {
-                    let (index, context) = (message.index, request.data.clone());
+                    let index = message.index;
+                    let context = request.data.clone();
                     self.read_states.push(ReadState { index, context });
                 }
             }
@@ -49,9 +51,10 @@ impl Raft {
             && self.is_promotable()
         {
             let leader = self.leader;
-            self.run_election(false);
+            self.run_election(ElectionCause::Timeout);
             return self.count_vote(leader, true);
         }
+
         match self.role {
             Role::Follower => self.leader = MemberId::NONE,
             Role::PreCandidate => {
@@ -62,7 +65,7 @@ impl Raft {
         }
     }
 
-    /// Returns whether an append has other entries than the committed ones. No leader of this term or a later one can.
+    /// Returns whether an append contradicts committed entries, which no leader of this term or a later one does.
     #[must_use]
     pub fn contradicts_committed(&self, append: &Message) -> bool {
         let mut committed = append.entries.iter().take_while(|entry| entry.index <= self.log.committed);
@@ -77,10 +80,11 @@ impl Raft {
 
     /// Forwards a request to the leader. Without a known leader the request is dropped, and the sender has to retry.
     fn forward_to_leader(&mut self, mut message: Message) {
-        if self.leader.is_none() || self.leader == message.from && message.kind != MessageKind::TransferLeader
-        {
+        let came_from_leader = self.leader == message.from && message.kind != MessageKind::TransferLeader;
+        if self.leader.is_none() || came_from_leader {
             return;
         }
+
         // `from` is the transfer target or the origin of the read request. It must not be overwritten.
         if message.from.is_none() {
             message.from = self.id;
@@ -103,12 +107,14 @@ impl Raft {
             }
             return self.send_after_persist(response);
         }
+
         if !are_consecutive((index, log_term), self.term, &entries) {
             return;
         }
+
         let is_repeated = entries.is_empty() && self.acknowledged == (self.term, index);
         if let Some(last_matching) = self.log.try_append(index, log_term, entries) {
-            let commits = self.log.commit_to(commit.min(last_matching));
+            let has_committed = self.log.commit_to(commit.min(last_matching));
             if commit <= last_matching
                 && self.loss.is_some_and(|loss| loss.term < self.term)
                 && self.log.term(commit) == Some(self.term)
@@ -117,10 +123,12 @@ impl Raft {
                 // entry. So this log has all entries that were committed before.
                 self.loss = None;
             }
-            // The response would wake the leader for nothing. If the leader does wait for it, it asks again after the
-            // next heartbeat, and an append that commits nothing is answered unless the first answer still waits.
-            if is_repeated && (commits || index > self.log.unstable.stable) && self.config.omits_repeated_acks
-            {
+
+            // A repeated response would wake the leader for nothing. If the leader does wait for it, the leader asks
+            // again after the next heartbeat. That append commits nothing, so it is answered unless the first response
+            // still waits for the disk.
+            let is_redundant = is_repeated && (has_committed || index > self.log.unstable.stable);
+            if is_redundant && self.config.omits_repeated_acks {
                 return;
             }
             self.acknowledged = (self.term, last_matching);
@@ -145,15 +153,21 @@ impl Raft {
                 self.loss =
                     Some(crate::Loss { term: self.term, leader: message.from, index: message.commit });
             }
-            // This leader never sends the entries again. If it needs this member, silence makes it begin a term in which it does.
+            // This leader never sends the entries again. If it needs this member for its quorum, the missing response
+            // makes it step down, and the leader of the next term does send them.
             return;
         }
+
         self.log.commit_to(message.commit);
         // A leader never lowers the commit index that it sends to a member. So either its snapshot has arrived, or the
         // higher index did not come from it.
-        self.loss.take_if(|loss| loss.term == self.term);
+        let is_loss_of_this_term = |loss: crate::Loss| loss.term == self.term;
         // An entry of a later leader follows all that were committed before.
-        self.loss.take_if(|_| self.log.term(message.commit) == Some(self.term));
+        let has_entry_of_this_term = || self.log.term(message.commit) == Some(self.term);
+        if self.loss.is_some_and(|loss| is_loss_of_this_term(loss) || has_entry_of_this_term()) {
+            self.loss = None;
+        }
+
         let mut response = self.message(MessageKind::HeartbeatResp, message.from);
         response.context = message.context;
         self.send(response);
@@ -164,6 +178,7 @@ impl Raft {
         if snapshot.index > Index::MAX || snapshot.term > self.term || snapshot.conf_state.voters.is_empty() {
             return;
         }
+
         let mut response = self.message(MessageKind::AppResp, message.from);
         response.index = if self.install(*snapshot) { self.log.last_index() } else { self.log.committed };
         self.send_after_persist(response);
@@ -180,6 +195,7 @@ impl Raft {
             self.log.commit_to(snapshot.index);
             return false;
         }
+
         let membership = confchange::from_conf_state(&snapshot.conf_state);
         self.tracker.set_membership(membership, snapshot.index);
         self.restored = None;
@@ -200,9 +216,12 @@ impl Raft {
 /// Returns whether `entries` are consecutive after `last` (index and term), with terms that do not decrease and do not
 /// exceed `term`.
 fn are_consecutive(mut last: (Index, Term), term: Term, entries: &[crate::Entry]) -> bool {
-    entries.iter().all(|entry| {
-        let follows = entry.index == last.0.next() && entry.term >= last.1;
+    for entry in entries {
+        let (last_index, last_term) = last;
+        if entry.index != last_index.next() || entry.term < last_term {
+            return false;
+        }
         last = (entry.index, entry.term);
-        follows
-    }) && last.1 <= term
+    }
+    last.1 <= term
 }

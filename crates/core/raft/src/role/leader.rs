@@ -1,5 +1,6 @@
 //! Leader: proposals, heartbeats, quorum check, reads and leadership transfer.
 
+use super::IfEmpty;
 use crate::mutation::Mutation;
 use crate::raft::{ProposeError, Raft};
 use crate::read_index::Pending;
@@ -15,14 +16,16 @@ impl Raft {
         self.reset(self.term);
         self.role = Role::Leader;
         self.leader = self.id;
-        // Only a quorum of restored members elects one with a loss, and they begin anew.
+        // Only a quorum of restored members elects a member with a loss, and the cluster then rolls back to the restore.
         self.loss = None;
         self.events.push(Event::Became(self.role, self.term));
+
         if let Some(own) = self.tracker.progress.get_mut(&self.id) {
             own.recent_active = true;
             own.become_replicate();
             own.update(self.log.unstable.stable);
         }
+
         // The uncommitted entries may contain a conf change.
         self.pending_conf_index = self.log.last_index();
         // Entries of older terms are only committed together with an entry of this term.
@@ -39,6 +42,7 @@ impl Raft {
             // The transfer target did not take over within an election timeout.
             self.transferee = MemberId::NONE;
         }
+
         if self.role == Role::Leader && self.heartbeat_elapsed >= self.config.heartbeat_ticks {
             self.heartbeat_elapsed = 0;
             if self.config.spares_slow_links {
@@ -59,13 +63,22 @@ impl Raft {
 
     pub(crate) fn send_heartbeats(&mut self) {
         let context = self.reads.heartbeat_context();
-        let (own, term, committed) = (self.id, self.term, self.log.committed);
+        let own = self.id;
+        let term = self.term;
+        let committed = self.log.committed;
         for (id, progress) in self.tracker.progress.iter_mut().filter(|(id, _)| **id != own) {
             // Entries beyond `matched` may be missing on the follower, which must not commit them.
             let commit = progress.matched.min(committed);
             progress.record_heartbeat(commit);
-            let (kind, to, context) = (MessageKind::Heartbeat, *id, context.clone());
-            self.messages.push(Message { kind, to, from: own, term, commit, context, ..Message::default() });
+            self.messages.push(Message {
+                kind: MessageKind::Heartbeat,
+                to: *id,
+                from: own,
+                term,
+                commit,
+                context: context.clone(),
+                ..Message::default()
+            });
         }
     }
 
@@ -90,11 +103,13 @@ impl Raft {
         if !self.transferee.is_none() {
             return Err(ProposeError::Transferring);
         }
+
         let bytes = entries.iter().map(|entry| entry.data.len()).sum::<usize>();
         let total = self.uncommitted_bytes.saturating_add(bytes);
         if self.uncommitted_bytes > 0 && bytes > 0 && total > self.config.uncommitted_bytes_max {
             return Err(ProposeError::TooMuchUncommitted);
         }
+
         for (entry, index) in entries.iter_mut().zip(self.log.last_index().0 + 1..) {
             if !entry.changes_members() {
                 continue;
@@ -105,6 +120,7 @@ impl Raft {
                 *entry = Entry::default();
             }
         }
+
         self.uncommitted_bytes = total;
         self.append_own(entries);
         Ok(())
@@ -124,7 +140,8 @@ impl Raft {
     }
 
     fn append_own(&mut self, entries: Vec<Entry>) {
-        let (term, first) = (self.term, self.log.last_index().0 + 1);
+        let term = self.term;
+        let first = self.log.last_index().0 + 1;
         self.log.append(entries.into_iter().zip(first..).map(|(entry, index)| Entry {
             term,
             index: Index(index),
@@ -146,7 +163,9 @@ impl Raft {
     pub(crate) fn own_log_persisted(&mut self) {
         let counts_unsynced = self.has_mutation(Mutation::UnsyncedLeaderCounted);
         let stable = if counts_unsynced { self.log.last_index() } else { self.log.unstable.stable };
-        if self.tracker.progress.get_mut(&self.id).is_some_and(|own| own.update(stable)) {
+        let Some(own) = self.tracker.progress.get_mut(&self.id) else { return };
+        let has_advanced = own.update(stable);
+        if has_advanced {
             self.advance_commit();
         }
     }
@@ -159,6 +178,7 @@ impl Raft {
         if !own_term || !self.log.commit_to(index) {
             return false;
         }
+
         self.append_due = true;
         for request in self.reads.take_postponed() {
             self.handle_read_index(request);
@@ -173,18 +193,21 @@ impl Raft {
         if request.from.is_none() {
             request.from = self.id;
         }
+
         let committed = self.log.committed;
         if !self.log.matches(committed, self.term) && !self.has_mutation(Mutation::ReadBeforeOwnTerm) {
             // Without a committed entry of its own term, the leader does not know the latest commit index. This also
             // applies to a single voter after a restart.
             return self.reads.postpone(request);
         }
+
         if self.is_single_voter()
             || self.is_confirmed_by(&request)
             || self.has_mutation(Mutation::ReadUnconfirmed)
         {
             return self.complete_read(Pending { request, index: committed, beats: 0 });
         }
+
         let waits_for_beat = self.reads.is_backed_up();
         self.reads.push(request, committed);
         if !waits_for_beat {
@@ -209,6 +232,7 @@ impl Raft {
             let context = request.entries.into_iter().next().map(|entry| entry.data).unwrap_or_default();
             return self.read_states.push(ReadState { index, context });
         }
+
         let mut response = self.message(MessageKind::ReadIndexResp, request.from);
         response.index = index;
         response.entries = request.entries;
@@ -222,19 +246,28 @@ impl Raft {
         if is_receipt && self.has_mutation(Mutation::ReceiptCountedAsSync) {
             self.handle_append_response(message);
         }
+
         let Some(progress) = self.tracker.progress.get_mut(&message.from) else { return };
         progress.recent_active = true;
         if is_receipt {
             progress.record_receipt(message.index);
         }
+
         // The follower is reachable, so retry, with an empty append if the window is full.
-        let retries =
+        let should_retry =
             is_receipt || !self.reads.is_backed_up() || self.election_elapsed.is_multiple_of(RETRY_TICKS);
-        progress.paused &= !retries;
-        if retries && (progress.matched < self.log.last_index() || progress.state == ProgressState::Probe) {
-            self.send_append(message.from, true);
-            while is_receipt && self.send_append(message.from, false) {}
+        if should_retry {
+            progress.paused = false;
         }
+        if should_retry
+            && (progress.matched < self.log.last_index() || progress.state == ProgressState::Probe)
+        {
+            self.send_append(message.from, IfEmpty::Send);
+            if is_receipt {
+                self.send_remaining_appends(message.from);
+            }
+        }
+
         let voters = &self.tracker.membership.voters;
         if message.context.is_empty() || !voters.contains(message.from) {
             return;
@@ -249,18 +282,20 @@ impl Raft {
         if progress.is_learner || to == self.transferee {
             return;
         }
+
         // A new transfer request replaces the pending one. A request for the leader itself only cancels it.
         self.transferee = MemberId::NONE;
         if to == self.id {
             return;
         }
+
         // The transfer is aborted if it takes longer than an election timeout.
         self.election_elapsed = 0;
         self.transferee = to;
         if progress.matched == self.log.last_index() {
             self.send_timeout_now(to);
         } else {
-            self.send_append(to, true);
+            self.send_append(to, IfEmpty::Send);
         }
     }
 

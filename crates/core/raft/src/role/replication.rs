@@ -4,6 +4,15 @@ use crate::raft::Raft;
 use crate::tracker::ProgressState;
 use crate::{Entry, Index, MemberId, Message, MessageKind, Snapshot};
 
+/// What happens to an append that has no entries.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum IfEmpty {
+    /// The append is sent, as a probe or for its commit index.
+    Send,
+    /// The append is not sent.
+    Skip,
+}
+
 impl Raft {
     /// Sends new entries and the commit index to all followers, if either has changed since the last call.
     /// [`Raft::ready`] calls this function, so that several changes are sent in one message.
@@ -20,43 +29,54 @@ impl Raft {
                 .progress
                 .get(&peer)
                 .is_some_and(|progress| progress.needs_commit_update(committed));
-            if self.send_append(peer, needs_commit) {
-                while self.send_append(peer, false) {}
+            let if_empty = if needs_commit { IfEmpty::Send } else { IfEmpty::Skip };
+            if self.send_append(peer, if_empty) {
+                self.send_remaining_appends(peer);
             }
         }
     }
 
+    /// Sends appends to `to` until its window is full or no entries are left.
+    #[inline]
+    pub(crate) fn send_remaining_appends(&mut self, to: MemberId) {
+        while self.send_append(to, IfEmpty::Skip) {}
+    }
+
     /// Sends the next entries to `to`, or a snapshot if they were compacted. Returns false if nothing was sent.
-    pub(crate) fn send_append(&mut self, to: MemberId, even_if_empty: bool) -> bool {
+    pub(crate) fn send_append(&mut self, to: MemberId, if_empty: IfEmpty) -> bool {
         let Some(progress) = self.tracker.progress.get_mut(&to) else { return false };
         if to == self.id || progress.is_paused() {
             return false;
         }
+
         if let Some(index) = progress.foreign_commit {
             // No entry has the term 0. So the follower either finds its history contradicted, or rejects the claim.
             progress.paused = true;
             self.send(Message { index, ..self.message(MessageKind::App, to) });
             return false;
         }
+
         let prev = progress.next.prev();
-        let Some(log_term) = self.log.term(prev) else { return self.send_spilled(to, even_if_empty) };
+        let Some(log_term) = self.log.term(prev) else { return self.send_spilled(to, if_empty) };
         let is_full = progress.state == ProgressState::Replicate && progress.inflights.is_full();
         let is_repeated = progress.has_probed && self.config.spares_slow_links;
         let entries = if is_full || progress.denies_matched {
             Vec::new()
         } else if is_repeated {
-            // The empty entry that begins a term costs nothing, and shows a follower where two histories part.
+            // The empty entry that begins a term costs nothing, and shows a follower where two histories diverge.
             self.log.entry(progress.next).filter(|entry| entry.data.is_empty()).into_iter().cloned().collect()
         } else {
             self.log.entries(progress.next, self.log.last_index(), self.config.message_bytes_max)
         };
-        if entries.is_empty() && !even_if_empty {
+        if entries.is_empty() && if_empty == IfEmpty::Skip {
             return false;
         }
+
         let bytes = entries.iter().map(Entry::size).sum();
         progress.record_append(entries.len(), bytes, self.log.committed);
-        let (kind, commit) = (MessageKind::App, self.log.committed);
-        let message = Message { index: prev, log_term, entries, commit, ..self.message(kind, to) };
+        let commit = self.log.committed;
+        let message =
+            Message { index: prev, log_term, entries, commit, ..self.message(MessageKind::App, to) };
         self.send(message);
         true
     }
@@ -70,6 +90,7 @@ impl Raft {
         if !progress.recent_active {
             return false;
         }
+
         progress.become_snapshot(index);
         let snapshot = Snapshot { index, term, conf_state: self.conf_state(), ..Snapshot::default() };
         let message = self.message(MessageKind::Snap, to);
@@ -78,9 +99,11 @@ impl Raft {
     }
 
     pub(crate) fn handle_append_response(&mut self, message: &Message) {
-        let (first, last) = (self.first_available_index(), self.log.last_index());
+        let first = self.first_available_index();
+        let last = self.log.last_index();
         let Some(progress) = self.tracker.progress.get_mut(&message.from) else { return };
         progress.recent_active = true;
+
         let is_foreign = message.index > last && !message.reject && progress.state == ProgressState::Probe;
         progress.foreign_commit = is_foreign.then_some(message.index);
         if message.from == self.id || message.index > last {
@@ -89,14 +112,17 @@ impl Raft {
         if message.reject {
             return self.handle_append_rejection(message);
         }
+
         let was_paused = progress.is_paused();
         let is_first_response = progress.matched == message.index && progress.state == ProgressState::Probe;
-        if !progress.update(message.index) && !is_first_response {
+        let has_advanced = progress.update(message.index);
+        if !has_advanced && !is_first_response {
             return;
         }
         if progress.matched >= self.log.first_index() {
             progress.has_chosen_source = false;
         }
+
         match progress.state {
             ProgressState::Probe => progress.become_replicate(),
             // The log has the entries after `matched`, so replication continues even if the caller has not reported the
@@ -105,11 +131,16 @@ impl Raft {
             ProgressState::Snapshot(_) => {}
             ProgressState::Replicate => progress.inflights.free_to(message.index),
         }
-        let (matched, needs_commit) = (progress.matched, progress.needs_commit_update(self.log.committed));
-        if !self.advance_commit() && (was_paused || needs_commit) {
-            self.send_append(message.from, needs_commit);
+
+        let matched = progress.matched;
+        let needs_commit = progress.needs_commit_update(self.log.committed);
+        let has_committed = self.advance_commit();
+        if !has_committed && (was_paused || needs_commit) {
+            let if_empty = if needs_commit { IfEmpty::Send } else { IfEmpty::Skip };
+            self.send_append(message.from, if_empty);
         }
-        while self.send_append(message.from, false) {}
+
+        self.send_remaining_appends(message.from);
         if message.from == self.transferee && matched == last {
             self.send_timeout_now(message.from);
         }
@@ -128,19 +159,16 @@ impl Raft {
             if progress.state == ProgressState::Replicate {
                 progress.become_probe();
             }
-            self.send_append(message.from, true);
+            self.send_append(message.from, IfEmpty::Send);
         }
     }
 
     pub(crate) fn handle_unreachable(&mut self, peer: MemberId) {
+        let Some(progress) = self.tracker.progress.get_mut(&peer) else { return };
         // The peer may come back with other files.
-        if let Some(progress) = self.tracker.progress.get_mut(&peer) {
-            progress.foreign_commit = None;
-        }
+        progress.foreign_commit = None;
         // Messages sent without waiting for responses are probably lost.
-        if let Some(progress) =
-            self.tracker.progress.get_mut(&peer).filter(|p| p.state == ProgressState::Replicate)
-        {
+        if progress.state == ProgressState::Replicate {
             progress.become_probe();
         }
     }

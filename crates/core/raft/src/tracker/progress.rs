@@ -33,9 +33,9 @@ pub(crate) struct Progress {
     pub(crate) awaits_read: bool,
     /// The leader has chosen between its WAL and a snapshot since the follower fell behind.
     pub(crate) has_chosen_source: bool,
-    /// The follower has denied an entry that it had acknowledged. Until it accepts an append, these have no entries.
+    /// The follower has rejected an entry that it had acknowledged. Appends are empty until it accepts one.
     pub(crate) denies_matched: bool,
-    /// The follower says that it has committed this entry, which the leader did not have.
+    /// The follower reports that it has committed this entry, which the leader did not have.
     pub(crate) foreign_commit: Option<Index>,
     /// A probe for `next` has been sent, and may still be on its way.
     pub(crate) has_probed: bool,
@@ -159,6 +159,7 @@ impl Progress {
             self.has_probed = false;
             self.paused = false;
         }
+
         self.received = self.received.min(hint);
         self.sent_commit = self.sent_commit.min(self.next.prev());
         true
