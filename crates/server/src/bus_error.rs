@@ -1,6 +1,7 @@
 //! Reports SIGBUS, with which the kernel ends a process whose mapped database cannot be read.
 //!
-//! A signal handler can neither log nor create a file. It therefore keeps the failed thread waiting while another does so.
+//! A signal handler can neither log nor create a file. The handler therefore keeps the failed thread waiting while another
+//! thread writes the report.
 
 use std::io::{self, PipeWriter, Read, Write};
 use std::path::PathBuf;
@@ -15,6 +16,8 @@ use crate::log;
 
 /// After this time the process ends even if the disk holds up the report.
 const REPORT_TIME_MAX: Duration = Duration::from_secs(5);
+/// Shells report a process that a signal has ended with this number plus the signal.
+const SIGNAL_EXIT_BASE: i32 = 128;
 
 static TO_REPORTER: OnceLock<PipeWriter> = OnceLock::new();
 
@@ -26,13 +29,16 @@ static TO_REPORTER: OnceLock<PipeWriter> = OnceLock::new();
 pub fn report(config: &Config) -> io::Result<()> {
     let (mut reader, writer) = io::pipe()?;
     let _ = TO_REPORTER.set(writer);
-    let (database, marker) = (config.db_path(), config.member_dir().join(supervisor::BUS_ERROR_MARKER));
+
+    let database = config.db_path();
+    let marker = config.member_dir().join(supervisor::BUS_ERROR_MARKER);
     let step = match config.auto_repair || !config.members_file.is_empty() {
         true => "restart the member, which then checks its database, and gets a new one if necessary",
         false => {
             "restart the member with --auto-repair. If it is the only voter, run 'etcdutl salvage' with its data directory"
         }
     };
+
     std::thread::Builder::new().name("bus-error".into()).spawn(move || {
         if reader.read_exact(&mut [0]).is_ok() {
             end(database, marker, step);
@@ -51,7 +57,7 @@ extern "C" fn wait_for_report(_: i32) {
     if TO_REPORTER.get().is_some_and(|mut reporter| reporter.write(&[0]).is_ok()) {
         std::thread::sleep(REPORT_TIME_MAX);
     }
-    signal_hook::low_level::exit(128 + SIGBUS);
+    signal_hook::low_level::exit(SIGNAL_EXIT_BASE + SIGBUS);
 }
 
 fn end(database: PathBuf, marker: PathBuf, step: &str) {

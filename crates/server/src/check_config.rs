@@ -20,9 +20,13 @@ pub fn run(mut config: Config, mistakes: &[Mistake]) -> ExitCode {
         format: config.log.format,
         ..log::Options::default()
     });
-    std::mem::take(&mut config.log_lines).iter().for_each(log::write);
+
+    for line in &std::mem::take(&mut config.log_lines) {
+        log::write(line);
+    }
     let checked = check(&config);
     log::flush();
+
     match checked {
         Ok(()) => Exit { stdout: "the configuration is valid\n".into(), ..Exit::default() }.end(),
         Err(error) => {
@@ -50,7 +54,7 @@ fn check(config: &Config) -> Result<(), StartError> {
     runtime.block_on(supervisor::check(config))
 }
 
-/// Creates no file, because that would belong to the user who runs the check.
+/// Checks that a file can be appended to. Creates no file, because it would belong to the user who runs the check.
 fn check_writable(path: &Path) -> io::Result<()> {
     match path.metadata() {
         Ok(file) if file.is_file() || file.is_dir() => OpenOptions::new().append(true).open(path).map(drop),

@@ -33,9 +33,11 @@ fn dir_type(config: &Config, mistakes: &[Mistake]) -> &'static str {
             )
         }
     };
+
     for name in names.iter().filter(|name| !["member", "proxy"].contains(&name.as_str())) {
         log::warning!("found invalid file under data directory", "filename" = name, "data-dir" = dir);
     }
+
     let has = |wanted: &str| names.iter().any(|name| name == wanted);
     match (has("member"), has("proxy")) {
         (true, true) => exit(
@@ -68,12 +70,14 @@ pub fn failed(error: &(dyn std::error::Error + 'static), registry: &Discovery, m
         None if error.is::<ClientTlsError>() => "listener failed".into(),
         None => "discovery failed".into(),
     };
+
     if !matches!(error.downcast_ref(), Some(BootstrapError::Discovery(_))) {
         exit(
             &hints::find(error, mistakes),
             &log::line!(Fatal, logger: "", message, "error" = error.to_string()),
         );
     }
+
     log::warning!(
         "failed to bootstrap; discovery token was already used",
         "discovery-token" = REMOVED,

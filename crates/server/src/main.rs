@@ -22,9 +22,11 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 fn main() -> ExitCode {
     signals::ignore();
     cli::signals::reset();
+
     if let Some(status) = run::proxy(&std::env::args_os().skip(1).collect::<Vec<_>>()) {
         return ExitCode::from(status);
     }
+
     let (mut config, mistakes) = match config::load(std::env::args_os().skip(1), std::env::vars_os()) {
         Ok(loaded) => loaded,
         Err(exit) => return exit.end(),
@@ -32,20 +34,25 @@ fn main() -> ExitCode {
     if config.check_config {
         return check_config::run(config, &mistakes);
     }
+
     if let Err(error) = log::start(&config.log) {
         return config::Exit::invalid_config(error.as_ref(), &mistakes).end();
     }
-    std::mem::take(&mut config.log_lines).iter().for_each(log::write);
+    for line in std::mem::take(&mut config.log_lines) {
+        log::write(&line);
+    }
     lifecycle_log::invocation(&config, &mistakes);
     if let Err(error) = bus_error::report(&config) {
         log::warning!("a bad sector would end this member without a log line", "error" = error.to_string());
     }
+
     let registry = config.discovery.clone();
     let ended = run::run(config);
     if let Err(error) = &ended {
         lifecycle_log::failed(error.as_ref(), &registry, &mistakes);
     }
     log::flush();
+
     match ended {
         Ok(None) => ExitCode::SUCCESS,
         Ok(Some(signal)) => {

@@ -23,16 +23,21 @@ pub fn run(config: Config) -> Result<Option<i32>, StartError> {
         (true, false) => exit,
     };
     let host = Host { command_line: config::command_line(), waits_for_lock: true, on_fatal: Some(on_fatal) };
+
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         // A signal during the start ends the process at once. This is safe, because the start can be repeated.
         let starting = signals::end_process_one();
         let member = RunningMember::start(config, host).await?;
-        let (mut terminate, mut interrupt) =
-            (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+
+        let mut terminate = signal(SignalKind::terminate())?;
+        let mut interrupt = signal(SignalKind::interrupt())?;
         starting.store(false, Ordering::SeqCst);
         cli::signals::take_over();
-        member.audit_flusher().into_iter().for_each(log::add_flush_hook);
+        if let Some(flusher) = member.audit_flusher() {
+            log::add_flush_hook(flusher);
+        }
         tokio::spawn(system::return_memory());
+
         let ended = async {
             if member.ready().await.is_ok() {
                 system::notify_ready();
@@ -47,6 +52,7 @@ pub fn run(config: Config) -> Result<Option<i32>, StartError> {
         if let Some((_, name)) = received {
             log::info!("received signal; shutting down", "signal" = name);
         }
+
         match member.stop().await {
             End::Stopped | End::Removed => Ok(received.map(|(number, _)| number)),
             other => Err(other.into()),

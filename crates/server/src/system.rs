@@ -22,6 +22,7 @@ pub fn notify_ready() {
     #[cfg(target_os = "linux")]
     use std::os::linux::net::SocketAddrExt;
     use std::os::unix::net::{SocketAddr, UnixDatagram};
+
     let Some(path) = std::env::var_os("NOTIFY_SOCKET").filter(|p| !p.is_empty()) else { return };
     log::info!("notifying init daemon");
     let text = path.to_string_lossy().into_owned();

@@ -25,7 +25,8 @@ pub(super) fn assign(draft: &mut Draft, flag: &Flag, text: &str) -> Result<(), S
         Field::Text(at) => *at(draft) = text.into(),
         Field::Choice(at, words) => *at(draft) = choice(flag.name, words, text)?,
         Field::List(at) => *at(draft) = text.split(',').map(Into::into).collect(),
-        Field::Pairs(at) => at(draft).extend((!text.is_empty()).then(|| text.into())),
+        Field::Pairs(_) if text.is_empty() => {}
+        Field::Pairs(at) => at(draft).push(text.into()),
         Field::Set(at) => *at(draft) = set(text),
         Field::Origins(at) => *at(draft) = origins(text)?,
         // As in etcd, an empty value keeps the default.

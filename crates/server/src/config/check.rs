@@ -16,7 +16,7 @@ pub(super) struct Problem {
     pub text: String,
     /// The next step, unless there are `causes`.
     pub hint: Option<&'static str>,
-    /// The mistakes in the settings that lead to it.
+    /// The mistakes in the settings that lead to the problem.
     pub causes: Vec<String>,
 }
 
@@ -42,6 +42,7 @@ const RAFT_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 /// Validates the parsed values and returns the configuration. Adds warnings to `parsed.log_lines`.
 pub(super) fn validate(parsed: &mut Parsed, from_file: bool) -> Result<Config, Vec<Problem>> {
     let mut problems = Vec::new();
+
     derive_settings(parsed, from_file);
     if has_log(&parsed.draft.config) {
         drop_dead_values(parsed);
@@ -50,6 +51,7 @@ pub(super) fn validate(parsed: &mut Parsed, from_file: bool) -> Result<Config, V
             format!("invalid value {V2_NOT_YET:?} for flag -v2-deprecation: invalid value {V2_NOT_YET:?}");
         problems.push(Problem { stage: Stage::Usage, ..flags(text) });
     }
+
     if parsed.draft.discovery_fallback == "proxy" {
         problems.push(flags(
             r#"v2 proxy is deprecated, and --discovery-fallback can't be configured as "proxy""#,
@@ -58,21 +60,23 @@ pub(super) fn validate(parsed: &mut Parsed, from_file: bool) -> Result<Config, V
     check_removed_features(&parsed.draft, &mut problems);
     check_logging(&mut parsed.draft, &mut problems);
     check_audit(&mut parsed.draft, &mut problems);
-    let c = &mut parsed.draft.config;
+
+    let config = &mut parsed.draft.config;
     let convert = |found: check::Problem| Problem {
         stage: if found.is_late { Stage::Start } else { Stage::Flags },
         hint: found.hint,
         ..flags(found.text)
     };
-    let [first, bootstrap, others] = check::problems(c).map(|found| found.into_iter().map(convert));
+    let [first, bootstrap, others] = check::problems(config).map(|found| found.into_iter().map(convert));
     problems.extend(first);
     match parsed.draft.cluster_state.as_str() {
-        "new" => c.initial_cluster_state = ClusterState::New,
-        "existing" => c.initial_cluster_state = ClusterState::Existing,
+        "new" => config.initial_cluster_state = ClusterState::New,
+        "existing" => config.initial_cluster_state = ClusterState::Existing,
         other => problems.push(flags(format!("unexpected clusterState {}", quote(other)))),
     }
     problems.extend(bootstrap);
-    if !from_file && c.advertise_client_urls.is_empty() {
+
+    if !from_file && config.advertise_client_urls.is_empty() {
         problems.push(Problem {
             hint: Some(
                 "the member must know how clients reach it; add --advertise-client-urls, such as http://10.0.0.1:2379",
@@ -81,6 +85,7 @@ pub(super) fn validate(parsed: &mut Parsed, from_file: bool) -> Result<Config, V
         });
     }
     problems.extend(others);
+
     warn(parsed);
     if problems.is_empty() { Ok(std::mem::take(&mut parsed.draft.config)) } else { Err(problems) }
 }
@@ -99,37 +104,41 @@ fn derive_settings(parsed: &mut Parsed, from_file: bool) {
     let advertise_missing = !from_file
         && parsed.given.contains("listen-client-urls")
         && !parsed.given.contains("advertise-client-urls");
-    let d = &mut parsed.draft;
-    let c = &mut d.config;
-    let uses_srv = !c.discovery_srv.is_empty() || (!from_file && !c.discovery_srv_name.is_empty());
-    let uses_discovery = uses_srv || !c.discovery.endpoints.is_empty();
-    let is_default_cluster = c.initial_cluster.is_empty() || c.initial_cluster == DEFAULT_CLUSTER;
+    let draft = &mut parsed.draft;
+    let config = &mut draft.config;
+    let uses_srv = !config.discovery_srv.is_empty() || (!from_file && !config.discovery_srv_name.is_empty());
+    let uses_discovery = uses_srv || !config.discovery.endpoints.is_empty();
+    let is_default_cluster = config.initial_cluster.is_empty() || config.initial_cluster == DEFAULT_CLUSTER;
+
     if !from_file {
-        c.discovery.endpoints.sort();
-        c.discovery.endpoints.dedup();
+        config.discovery.endpoints.sort();
+        config.discovery.endpoints.dedup();
     }
     if advertise_missing {
-        c.advertise_client_urls.clear();
+        config.advertise_client_urls.clear();
     }
-    parsed.log_lines.extend(super::default_host::advertise(c, uses_discovery));
+    parsed.log_lines.extend(super::default_host::advertise(config, uses_discovery));
+
     let is_given = parsed.given.contains("initial-cluster");
     // The initial cluster is derived from name and URLs, and empty with discovery. A value that is given explicitly is
     // kept, so that it can be refused later.
     match (is_default_cluster, uses_discovery) {
         (true, true) if is_given && !from_file => {}
-        (true, false) if is_given && c.initial_cluster.is_empty() => {}
-        (true, true) => c.initial_cluster.clear(),
-        (true, false) if c.name == "default" => c.initial_cluster = DEFAULT_CLUSTER.into(),
+        (true, false) if is_given && config.initial_cluster.is_empty() => {}
+        (true, true) => config.initial_cluster.clear(),
+        (true, false) if config.name == "default" => config.initial_cluster = DEFAULT_CLUSTER.into(),
         (true, false) => {
-            let name = if c.name.is_empty() { "default" } else { &c.name };
-            let all: Vec<_> = c.advertise_peer_urls.iter().map(|u| format!("{name}={u}")).collect();
-            c.initial_cluster = all.join(",");
+            let name = if config.name.is_empty() { "default" } else { &config.name };
+            let all: Vec<_> = config.advertise_peer_urls.iter().map(|url| format!("{name}={url}")).collect();
+            config.initial_cluster = all.join(",");
         }
         (false, _) => {}
     }
-    for (name, value) in
-        [("raft-read-timeout", &mut c.raft_read_timeout), ("raft-write-timeout", &mut c.raft_write_timeout)]
-    {
+
+    for (name, value) in [
+        ("raft-read-timeout", &mut config.raft_read_timeout),
+        ("raft-write-timeout", &mut config.raft_write_timeout),
+    ] {
         if *value < RAFT_TIMEOUT_MIN {
             *value = RAFT_TIMEOUT_MIN;
             parsed
@@ -137,17 +146,18 @@ fn derive_settings(parsed: &mut Parsed, from_file: bool) {
                 .push(log::line!(Info, logger: "", format!("{name} increased to minimum value: 5s")));
         }
     }
-    if d.cluster_state.is_empty() {
-        d.cluster_state = "new".into();
+
+    if draft.cluster_state.is_empty() {
+        draft.cluster_state = "new".into();
     }
     if from_file {
-        c.self_signed_cert_validity_years = c.self_signed_cert_validity_years.max(1);
+        config.self_signed_cert_validity_years = config.self_signed_cert_validity_years.max(1);
     }
-    c.replace_zeros();
-    c.metrics = if d.metrics == "extensive" { Metrics::Extensive } else { Metrics::Basic };
-    c.emulated_version = d.emulated_version.unwrap_or_default();
+    config.replace_zeros();
+    config.metrics = if draft.metrics == "extensive" { Metrics::Extensive } else { Metrics::Basic };
+    config.emulated_version = draft.emulated_version.unwrap_or_default();
     let skips_check = |stage| matches!(stage, "write-only-skip-check" | "write-only-drop-data" | "gone");
-    d.config.drop_v2_keys = d.removed.v2_deprecation.split(',').any(skips_check);
+    draft.config.drop_v2_keys = draft.removed.v2_deprecation.split(',').any(skips_check);
 }
 
 /// Lets a member with data start with values that etcd 3.4 to 3.6 accepted.
@@ -189,18 +199,23 @@ fn check_logging(draft: &mut Draft, problems: &mut Vec<Problem>) {
         "capnslog" => problems.push(flags("--logger=capnslog is removed in v3.5")),
         other => problems.push(flags(format!("unknown logger option {}", quote(other)))),
     }
+
     let log = &mut draft.config.log;
     log.outputs.sort();
     log.outputs.dedup();
     if log.outputs.is_empty() {
         log.outputs.push("default".into());
     }
-    if log.outputs.len() > 1 && log.outputs.iter().any(|o| o == "default") {
+    if log.outputs.len() > 1 && log.outputs.iter().any(|output| output == "default") {
         problems.push(flags(r#"multi logoutput for "default" is not supported yet"#));
     }
+
     if log.rotate {
-        let files =
-            log.outputs.iter().filter(|o| !matches!(o.as_str(), "stderr" | "stdout" | "default")).count();
+        let files = log
+            .outputs
+            .iter()
+            .filter(|output| !matches!(output.as_str(), "stderr" | "stdout" | "default"))
+            .count();
         if files != 1 {
             problems.push(flags(
                 "--log-outputs requires a single file path when --log-rotate-config-json is defined",
@@ -209,13 +224,15 @@ fn check_logging(draft: &mut Draft, problems: &mut Vec<Problem>) {
             problems.push(flags(error));
         }
     }
-    if log.outputs.len() > 1 && log.outputs.iter().any(|o| o == "systemd/journal") {
+
+    if log.outputs.len() > 1 && log.outputs.iter().any(|output| output == "systemd/journal") {
         let all: Vec<_> = log.outputs.iter().map(quote).collect();
         problems.push(flags(format!(
             "running with systemd/journal but other '--log-outputs' values ([{}]) are configured with 'default'; override 'default' value with something else",
             all.join(" ")
         )));
     }
+
     match Level::parse(&draft.log_level) {
         Some(level) => log.level = level,
         None => problems.push(Problem {
@@ -224,6 +241,7 @@ fn check_logging(draft: &mut Draft, problems: &mut Vec<Problem>) {
             ..flags(format!("unrecognized level: {}", quote(&draft.log_level)))
         }),
     }
+
     match draft.log_format.as_str() {
         "json" | "" => log.format = Format::Json,
         "console" => log.format = Format::Console,
@@ -246,15 +264,15 @@ fn check_audit(draft: &mut Draft, problems: &mut Vec<Problem>) {
 }
 
 fn warn(parsed: &mut Parsed) {
-    let c = &parsed.draft.config;
-    if c.features.lease_checkpoint && !c.features.lease_checkpoint_persist {
+    let config = &parsed.draft.config;
+    if config.features.lease_checkpoint && !config.features.lease_checkpoint_persist {
         parsed.log_lines.push(log::line!(Warn, logger: "",
             "Detected that checkpointing is enabled without persistence. Consider enabling feature gate LeaseCheckpointPersist"));
     }
-    if c.name == "default" {
+    if config.name == "default" {
         parsed.log_lines.push(log::line!(Warn, logger: "",
             "it isn't recommended to use default name, please set a value for --name. Note that etcd might run into issue when multiple members have the same default name",
-            "name" = &c.name));
+            "name" = &config.name));
     }
-    parsed.log_lines.extend(super::auth_token::parse(&c.auth_token).err());
+    parsed.log_lines.extend(super::auth_token::parse(&config.auth_token).err());
 }

@@ -17,15 +17,18 @@ pub(super) fn advertise(config: &mut Config, uses_discovery: bool) -> Option<Lin
         "" => config.name == "default",
         cluster => cluster.split(',').any(|pair| pair == format!("{}=http://localhost:2380", config.name)),
     };
+
     let peers = (&config.listen_peer_urls, &mut config.advertise_peer_urls, 2380);
     let clients = (&config.listen_client_urls, &mut config.advertise_client_urls, 2379);
     let mut line = None;
-    for (listen, advertised, port) in (!is_listed_as_local).then_some(peers).into_iter().chain([clients]) {
+    let peers = (!is_listed_as_local).then_some(peers);
+    for (listen, advertised, port) in peers.into_iter().chain([clients]) {
         // Etcd does not do this for `[::]`, and the id of a member must not differ.
         let Some(wildcard) = listen.first().filter(|url| url.host_name() == "0.0.0.0") else { continue };
         if *advertised != [Url::http("localhost", port)] {
             continue;
         }
+
         line = Some(match address() {
             Ok(ip) => {
                 advertised[0].host = match ip {

@@ -24,6 +24,11 @@ const IFA_LOCAL: u16 = 2;
 const NLMSGHDR_BYTES: usize = 16;
 const RTMSG_BYTES: usize = 12;
 const IFADDRMSG_BYTES: usize = 8;
+const RTATTR_BYTES: usize = 4;
+/// Messages and attributes begin at multiples of this size.
+const ALIGN_BYTES: usize = 4;
+/// The length of a dump request: its header and the padded family.
+const REQUEST_BYTES: u32 = 20;
 /// The kernel sends at most this much at once.
 const DATAGRAM_BYTES_MAX: usize = 32 << 10;
 
@@ -33,6 +38,8 @@ pub(super) fn address() -> io::Result<IpAddr> {
         let is_default = |route: &[u8]| matches!(route, [_, 0, _, _, RT_TABLE_MAIN, ..]);
         let Some(route) = dump(RTM_GETROUTE, family, is_default)?.pop() else { continue };
         let Some(interface) = attribute(&route, RTMSG_BYTES, RTA_OIF) else { break };
+
+        // The second word of an address message is the index of its interface.
         let addresses = dump(RTM_GETADDR, family, |address| address.get(4..8) == Some(interface))?;
         let of_interface = |kind| attribute(addresses.first()?, IFADDRMSG_BYTES, kind);
         let bytes = attribute(&route, RTMSG_BYTES, RTA_PREFSRC)
@@ -51,14 +58,16 @@ fn dump(kind: u16, family: u8, is_wanted: impl Fn(&[u8]) -> bool) -> io::Result<
     let socket = socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, None)?;
     // Length, type, flags, sequence number and port, and then the padded family.
     let request: [&[u8]; 5] = [
-        &20u32.to_ne_bytes(),
+        &REQUEST_BYTES.to_ne_bytes(),
         &kind.to_ne_bytes(),
         &NLM_F_REQUEST_DUMP.to_ne_bytes(),
         &[0; 8],
         &[family, 0, 0, 0],
     ];
     send(&socket, &request.concat(), SendFlags::empty())?;
-    let (mut wanted, mut buffer) = (Vec::new(), vec![0u8; DATAGRAM_BYTES_MAX]);
+
+    let mut wanted = Vec::new();
+    let mut buffer = vec![0u8; DATAGRAM_BYTES_MAX];
     loop {
         let (received, _) = retry_on_intr(|| recv(&socket, &mut buffer[..], RecvFlags::empty()))?;
         let mut rest = &buffer[..received];
@@ -74,7 +83,7 @@ fn dump(kind: u16, family: u8, is_wanted: impl Fn(&[u8]) -> bool) -> io::Result<
                 }
                 _ => {}
             }
-            rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
+            rest = rest.get(length.next_multiple_of(ALIGN_BYTES)..).unwrap_or_default();
         }
     }
 }
@@ -82,12 +91,12 @@ fn dump(kind: u16, family: u8, is_wanted: impl Fn(&[u8]) -> bool) -> io::Result<
 /// Returns the value of an attribute in a message whose attributes begin at `offset`.
 fn attribute(message: &[u8], mut offset: usize, kind: u16) -> Option<&[u8]> {
     loop {
-        let header = message.get(offset..offset + 4)?;
+        let header = message.get(offset..offset + RTATTR_BYTES)?;
         let length = usize::from(u16::from_ne_bytes([header[0], header[1]]));
-        let value = message.get(offset + 4..offset + length)?;
+        let value = message.get(offset + RTATTR_BYTES..offset + length)?;
         if header[2..] == kind.to_ne_bytes() {
             return Some(value);
         }
-        offset += length.next_multiple_of(4);
+        offset += length.next_multiple_of(ALIGN_BYTES);
     }
 }

@@ -43,6 +43,7 @@ impl File {
                 return file;
             }
         };
+
         match document.root {
             Node::Null => {}
             Node::Map(entries) => file.read_section("", &entries),
@@ -52,6 +53,7 @@ impl File {
                 file.errors.push((document.line, text.into()));
             }
         }
+
         file.refuse_swallowed_password(&text);
         if file.settings.is_empty() && file.warnings.is_empty() && file.errors.is_empty() {
             file.warn_line("the configuration file has no keys", 1, "all settings have their defaults");
@@ -62,6 +64,7 @@ impl File {
             file.warn_line("ignored the rest of the configuration file", line, hint);
             file.ignore_rest(&text, line);
         }
+
         file.settings.sort_by_key(|setting| file_keys::precedence(setting.flag));
         file
     }
@@ -73,7 +76,9 @@ impl File {
         );
         let Ok(document) = yaml::parse(&rest.join("\n")) else { return };
         if let Node::Map(entries) = &document.root {
-            entries.iter().for_each(|entry| self.ignore("", entry));
+            for entry in entries {
+                self.ignore("", entry);
+            }
         }
         if let Some(next) = document.rest_line.filter(|next| *next > line) {
             self.ignore_rest(text, next);
@@ -89,7 +94,9 @@ impl File {
                     Some(Key::Section(name)) => name,
                     _ => section,
                 };
-                entries.iter().for_each(|entry| self.ignore(section, entry));
+                for entry in entries {
+                    self.ignore(section, entry);
+                }
             }
             (Some(Key::Setting(flag)), value) => {
                 let mut asked = Draft::default();
@@ -100,6 +107,7 @@ impl File {
                 if !has_type && !is_off {
                     let _ = assign(&mut asked, flag, "true");
                 }
+
                 let is_certain = has_type && file_keys::letters(&entry.key) == file_keys::letters(flag.name);
                 let source =
                     format!("{} in line {} of {}", file_keys::join("", &entry.key), entry.line, self.path);
@@ -134,6 +142,7 @@ impl File {
                 used.insert(lower, entry);
             }
         }
+
         let mut previous_section = None;
         for entry in entries {
             let winner = used[&entry.key.to_ascii_lowercase()];
@@ -208,9 +217,11 @@ impl File {
         let hint = hint.unwrap_or_else(|| "docs/flags.md lists all keys".into());
         self.warn("ignored an unknown key of the configuration file", section, entry, hint);
         // The keys in an unknown section may only be misplaced.
-        if let (Node::Map(entries), false) = (&entry.value, has_hint) {
+        if !has_hint && let Node::Map(entries) = &entry.value {
             let section = file_keys::join(section, &entry.key);
-            entries.iter().for_each(|entry| self.warn_unknown(&section, entry));
+            for entry in entries {
+                self.warn_unknown(&section, entry);
+            }
         }
     }
 
@@ -232,10 +243,13 @@ impl File {
     fn apply_settings<'a>(&self, settings: impl Iterator<Item = &'a Setting>) -> Parsed {
         let mut parsed = Parsed { log_lines: self.warnings.clone(), ..Parsed::default() };
         parsed.draft.config_file.clone_from(&self.path);
+
         let mut errors = self.errors.clone();
         for Setting { flag, line, value } in settings {
             match put(&mut parsed.draft, flag, value) {
-                Ok(()) => drop(parsed.given.insert(flag.name)),
+                Ok(()) => {
+                    parsed.given.insert(flag.name);
+                }
                 // Etcd 3.7 does not know the key and ignores it.
                 Err(error) if matches!(flag.status, Status::Old(_)) => {
                     let message =
@@ -245,6 +259,7 @@ impl File {
                 Err(error) => errors.push((*line, error)),
             }
         }
+
         errors.sort();
         parsed.errors =
             errors.iter().map(|(line, text)| format!("{}, line {line}: {text}", self.path)).collect();
@@ -272,6 +287,7 @@ impl File {
             check::validate(&mut self.apply_settings(others), true).err().unwrap_or_default()
         };
         let remaining: Vec<Vec<Problem>> = self.settings.iter().map(problems_without).collect();
+
         for problem in problems {
             let is_gone = |left: &[Problem]| left.iter().all(|other| other.text != problem.text);
             let causes = self.settings.iter().zip(&remaining).filter(|(_, left)| is_gone(left));
@@ -280,6 +296,7 @@ impl File {
             if matches!(causes[..], [only] if expected(only.flag).is_some()) {
                 problem.hint = None;
             }
+
             let text = &mut problem.text;
             *text = match &causes[..] {
                 [] => format!("{}: {text}", self.path),
@@ -287,14 +304,17 @@ impl File {
                 [first, others @ ..] => {
                     let others: Vec<_> =
                         others.iter().map(|s| format!("{} in line {}", s.flag.key, s.line)).collect();
-                    let (line, key, others) = (first.line, first.flag.key, others.join(", "));
+                    let line = first.line;
+                    let key = first.flag.key;
+                    let others = others.join(", ");
                     format!("{}, line {line}: {key}, with {others}: {text}", self.path)
                 }
             };
         }
     }
 
-    /// Returns a warning if a first start cannot use `initial-cluster`. It is no error, because a restart ignores it.
+    /// Returns a warning if a first start cannot use `initial-cluster`. That is not an error, because a restart ignores the
+    /// key.
     pub fn check_initial_cluster(&self, config: &super::Config) -> Option<Line> {
         let Setting { flag, line, .. } = self.settings.iter().find(|s| s.flag.name == "initial-cluster")?;
         let error = match config.initial_members() {
@@ -328,10 +348,11 @@ fn put(draft: &mut Draft, flag: &Flag, node: &Node) -> Result<(), String> {
             _ => return Err(must_be("true or false, without quotes")),
         },
         Field::Uint(at) | Field::Uint64(at) => {
-            *at(draft) = text()
-                .ok()
-                .and_then(|text| count_of_units(flag, text))
-                .map_or_else(|| unsigned(u64::MAX), Ok)?
+            let count = text().ok().and_then(|text| count_of_units(flag, text));
+            *at(draft) = match count {
+                Some(count) => count,
+                None => unsigned(u64::MAX)?,
+            };
         }
         Field::Uint32(at) => *at(draft) = u32::try_from(unsigned(u32::MAX.into())?).unwrap_or(u32::MAX),
         Field::Int(at) | Field::Int64(at) => *at(draft) = signed()?,

@@ -89,7 +89,10 @@ fn without_value(name: &str) -> &str {
 
 /// Finds the key `name` in a section, ignoring case.
 pub(super) fn find(section: &str, name: &str) -> Option<Key> {
-    let matches = |key: &str| split(key).0 == section && split(key).1.eq_ignore_ascii_case(name);
+    let matches = |key: &str| {
+        let (parent, last) = split(key);
+        parent == section && last.eq_ignore_ascii_case(name)
+    };
     if let Some(flag) = flags().find(|flag| matches(flag.key)) {
         return Some(match flag.status {
             Status::Removed(_) if flag.name.contains("proxy-") || flag.name == "discovery-proxy" => {
@@ -99,6 +102,7 @@ pub(super) fn find(section: &str, name: &str) -> Option<Key> {
             _ => Key::Setting(flag),
         });
     }
+
     if matches("discovery-fallback") {
         return Some(Key::Obsolete);
     }
@@ -114,6 +118,7 @@ pub(super) fn hint(section: &str, name: &str) -> Option<String> {
     if flags_list::find(name).is_some_and(|flag| flag.key.is_empty() && flag.status != Status::Ignored) {
         return Some(format!("--{name} is a flag that cannot be set in the configuration file"));
     }
+
     let meant = closest(section, name)?;
     Some(match split(meant) {
         ("", _) if section.is_empty() => format!("did you mean {meant}?"),
@@ -135,13 +140,16 @@ fn closest(section: &str, name: &str) -> Option<&'static str> {
     let written = written.strip_prefix("etcd").unwrap_or(&written);
     let current = flags().filter(|flag| !matches!(flag.status, Status::Removed(_)));
     let keys = current.map(|flag| (flag.key, flag.name)).chain(sections().map(|key| (key, "")));
+
+    // The distance decides. Among equals, a key of the same section wins, and then the earlier form of spelling.
     let ranked = keys.flat_map(|(key, flag)| {
         let (parent, last) = split(key);
-        [flag, key, last].into_iter().enumerate().filter(|(_, spelling)| !spelling.is_empty()).filter_map(
-            move |(form, spelling)| {
-                Some(((distance(written, &letters(spelling))?, parent != section, form), key))
-            },
-        )
+        let spellings =
+            [flag, key, last].into_iter().enumerate().filter(|(_, spelling)| !spelling.is_empty());
+        spellings.filter_map(move |(form, spelling)| {
+            let rank = (distance(written, &letters(spelling))?, parent != section, form);
+            Some((rank, key))
+        })
     });
     ranked.min_by_key(|(rank, _)| *rank).map(|(_, key)| key)
 }
@@ -154,12 +162,16 @@ pub(super) fn letters(name: &str) -> String {
 /// Returns the edit distance if the names are similar: they differ by a few typing errors, or one has more words.
 fn distance(written: &str, known: &str) -> Option<usize> {
     const TYPOS_MAX: usize = 3;
-    // Short names such as `client` are part of too many others.
-    let has_other_words =
-        (written.len() >= 6 && known.contains(written)) || (known.len() >= 10 && written.contains(known));
+    // Shorter names, such as `client` among the known ones, are part of too many others.
+    const WRITTEN_PART_MIN: usize = 6;
+    const KNOWN_PART_MIN: usize = 10;
+
+    let lacks_words = written.len() >= WRITTEN_PART_MIN && known.contains(written);
+    let has_other_words = lacks_words || (known.len() >= KNOWN_PART_MIN && written.contains(known));
     let difference = written.len().abs_diff(known.len());
     if has_other_words || difference > TYPOS_MAX {
         return has_other_words.then_some(difference);
     }
+
     Some(strsim::osa_distance(written, known)).filter(|typos| *typos <= TYPOS_MAX.min(known.len() / 4))
 }

@@ -19,6 +19,7 @@ pub fn flags_markdown() -> String {
          or feature gate that is set but has no effect. Old names from etcd 3.5 and 3.6, such as `--experimental-…`, are \
          accepted with a warning that names any replacement.\n",
     );
+
     for group in Group::ALL.into_iter().filter(|group| *group != Group::Old) {
         let _ = write!(out, "\n## {}\n\n", group.title());
         for flag in FLAGS.iter().filter(|f| f.group == group) {
@@ -40,6 +41,7 @@ pub fn flags_markdown() -> String {
             let _ = writeln!(out, "- **`--{}`**{facts}\\\n  {}", flag.name, flag.doc);
         }
     }
+
     out.push_str("\n## Feature gates\n\n| gate | stage | default | here |\n|---|---|---|---|\n");
     for (name, stage, on) in FeatureGates::default().states() {
         let _ = writeln!(out, "| `{name}` | {stage} | {on} | {} |", gate_support(name));

@@ -32,10 +32,12 @@ impl Written {
     /// Finds what a file or a shell has left in the value.
     pub fn leftovers(&self) -> Option<Correction> {
         let Written { source, flag, value } = self;
-        let (mut clean, mut found) = (value.replace('\r', ""), Vec::new());
+        let mut clean = value.replace('\r', "");
+        let mut found = Vec::new();
         if clean != *value {
             found.push("a carriage return from the line ends of Windows");
         }
+
         // Any character may be part of a secret or of JSON.
         let is_plain = !flag.is_secret() && !flag.name.ends_with("-json");
         // systemd removes the space between a quoted value and its comment.
@@ -43,16 +45,19 @@ impl Written {
             found.push("a comment that is not on a line of its own");
             clean = clean[..at].trim_end().into();
         }
+
         // Spaces around a URL are ignored.
         let trims = matches!(flag.field, Field::Urls(_) | Field::Origins(_) | Field::Gates | Field::Pairs(_));
         if clean.trim() != clean && !trims {
             found.push("a space at its beginning or end");
         }
         clean = clean.trim().into();
+
         if clean.starts_with(QUOTES) && clean.ends_with(QUOTES) {
             found.push("quotes that no shell has removed");
             clean = clean.trim_matches(QUOTES).into();
         }
+
         let is_list = matches!(flag.field, Field::List(_) | Field::Set(_)) || flag.name == "initial-cluster";
         if clean.contains(", ") && is_list {
             found.push("a space after a comma");
@@ -62,6 +67,7 @@ impl Written {
         let shown = |value: &str| cli::printable(&redacted_flag_value(flag, value));
         let public = redacted_flag_value(flag, &clean);
         let variable = unexpanded_variable(&public).filter(|_| is_plain);
+
         let step = match variable {
             Some(variable) => format!("write the value itself in place of {}", shown(variable)),
             None if flag.is_secret() => "remove that, unless it is meant".into(),
@@ -123,16 +129,19 @@ impl Written {
 
     /// Reports a flag or variable that would have made a difference without the configuration file.
     pub fn overridden(&self, of_file: &mut Draft) -> Option<Mistake> {
-        let (flag, mut own) = (self.flag, Draft::default());
+        let flag = self.flag;
+        let mut own = Draft::default();
         assign(&mut own, flag, &self.value).ok()?;
         let used = flag.value(of_file);
         if flag.value(&mut own) == used || matches!(flag.name, "config-file" | "version") {
             return None;
         }
+
         // An error about a file has causes of its own, whichever setting names it.
         let is_bootstrap = flag.name == "name" || flag.name.starts_with("initial-");
         let subjects = Vec::from_iter(is_bootstrap.then_some(Subject::Flag(flag.name)));
-        let (source, path) = (&self.source, &of_file.config_file);
+        let source = &self.source;
+        let path = &of_file.config_file;
         let text =
             format!("{source} is ignored, because a configuration file is used; set {} in {path}", flag.key);
         (!flag.key.is_empty()).then_some(Mistake { text, subjects })
@@ -196,6 +205,7 @@ pub fn port_conflicts(config: &Config) -> Vec<Mistake> {
     ];
     let listeners =
         Vec::from_iter(flags.iter().flat_map(|(flag, urls)| urls.iter().map(move |url| (*flag, url))));
+
     let mut found = Vec::new();
     for (at, (flag, url)) in listeners.iter().enumerate() {
         // Clients may use TLS and plain text at one address.

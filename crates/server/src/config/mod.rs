@@ -51,6 +51,11 @@ pub(crate) use mistakes::port_conflicts;
 use mistakes::{Correction, Written};
 use source::{Args, Parsed};
 
+/// Exit status for an invalid configuration.
+const STATUS_INVALID: u8 = 1;
+/// Exit status with which a Go program ends after a flag that it cannot parse, or after a panic.
+const STATUS_USAGE_OR_PANIC: u8 = 2;
+
 /// Output and status of a process that ends before a member starts.
 #[derive(Debug, Default)]
 pub struct Exit {
@@ -70,7 +75,7 @@ impl Exit {
     /// Reports an invalid configuration: log line `failed to verify flags`, status 1.
     pub fn invalid_config(error: &(dyn std::error::Error + 'static), mistakes: &[Mistake]) -> Exit {
         let lines = vec![failed_to_verify(error.to_string())];
-        Exit { status: 1, lines, hints: hints::find(error, mistakes), ..Exit::default() }
+        Exit { status: STATUS_INVALID, lines, hints: hints::find(error, mistakes), ..Exit::default() }
     }
 
     /// Prints everything, without passwords, and returns the exit status.
@@ -87,8 +92,8 @@ impl Exit {
     }
 }
 
-/// Reads the configuration from the arguments (without the program name) and the environment variables. Also
-/// returns the mistakes with which a member may start, for the case that it does not.
+/// Reads the configuration from the arguments (without the program name) and the environment variables. Also returns the
+/// mistakes that do not prevent a start by themselves, so that they can explain a later failure.
 ///
 /// # Errors
 /// The process must end: `--help` or `--version` was given, a flag or value is invalid, or the file cannot be read.
@@ -99,6 +104,7 @@ pub fn load(
     log::take_over();
     let args: Vec<String> = args.map(source::text).collect();
     let env: Vec<(String, String)> = env.map(|(n, v)| (source::text(n), source::text(v))).collect();
+
     let mut parsed = Parsed::default();
     match parsed.args(&args) {
         Args::Read => {}
@@ -107,43 +113,61 @@ pub fn load(
         }
         Args::Invalid(text) => {
             let stderr = format!("{text}\n{}", help::USAGE);
-            return Err(Exit { status: 2, stderr, hints: parsed.hints, ..Exit::default() });
+            return Err(Exit {
+                status: STATUS_USAGE_OR_PANIC,
+                stderr,
+                hints: parsed.hints,
+                ..Exit::default()
+            });
         }
     }
+
     let running =
         log::line!(Info, logger: "", "Running: ", "args" = redacted_arguments("etcd".into(), &args));
     if let Some(stray) = &parsed.first_positional {
         let hints = Vec::from_iter(mistakes::stray_argument(stray, parsed.arguments.last()));
         let lines = vec![running, failed_to_verify(format!("{} is not a valid flag", quote(stray)))];
-        return Err(Exit { status: 1, lines, hints, ..Exit::default() });
+        return Err(Exit { status: STATUS_INVALID, lines, hints, ..Exit::default() });
     }
     if parsed.draft.version {
         return Err(Exit { stdout: version(), ..Exit::default() });
     }
+
     let file = parsed.source(&env)?;
     let missing = protections::missing(&parsed.ignored, &parsed.draft.config);
     if parsed.errors.is_empty() {
         parsed.errors = missing;
     }
+
     parsed.warn_deprecated();
     parsed.warn_without_effect();
     parsed.warn_of_auth_variables(&env);
     parsed.log_lines.push(running);
+
     let is_given = parsed.given.iter().any(|name| name.ends_with("snapshot-catchup-entries"));
     parsed.draft.config.has_snapshot_catchup_entries =
         is_given && parsed.draft.config.snapshot_catchup_entries > 0;
     if !parsed.errors.is_empty() {
         parsed.log_lines.extend(parsed.errors.into_iter().map(failed_to_verify));
-        return Err(Exit { status: 1, lines: parsed.log_lines, hints: parsed.hints, ..Exit::default() });
+        return Err(Exit {
+            status: STATUS_INVALID,
+            lines: parsed.log_lines,
+            hints: parsed.hints,
+            ..Exit::default()
+        });
     }
+
     let written = parsed.draft.clone();
     let mut config = check::validate(&mut parsed, file.is_some()).map_err(|mut problems| {
         for problem in &mut problems {
             problem.causes = parsed.causes(problem, &written, file.is_some());
         }
-        file.iter().for_each(|file| file.locate(&mut problems));
+        if let Some(file) = &file {
+            file.locate(&mut problems);
+        }
         report_problems(std::mem::take(&mut parsed.log_lines), problems)
     })?;
+
     parsed.mistakes.extend(mistakes::contradictions(&config));
     parsed.log_lines.extend(file.and_then(|file| file.check_initial_cluster(&config)));
     if config.data_dir.is_empty() {
@@ -151,6 +175,7 @@ pub fn load(
         parsed.log_lines.push(log::line!(Warn, logger: "", "'data-dir' was empty; using default",
             "data-dir" = &config.data_dir));
     }
+
     parsed.draft.config = config;
     parsed.draft.config.redacted_flags = redacted_values(&mut parsed.draft);
     parsed.draft.config.log_lines = parsed.log_lines;
@@ -207,31 +232,35 @@ impl Parsed {
             let found = flags_list::find("config-file").and_then(|flag| written(flag).leftovers());
             self.mistakes.extend(found.map(|correction| correction.mistake));
         }
+
         if path.is_empty() {
             return match self.environment(env) {
                 Ok(()) => Ok(None),
                 Err(fatal) => {
                     let mut lines = std::mem::take(&mut self.log_lines);
                     lines.push(fatal);
-                    Err(Exit { status: 1, lines, ..Exit::default() })
+                    Err(Exit { status: STATUS_INVALID, lines, ..Exit::default() })
                 }
             };
         }
+
         let bytes = std::fs::read(&path).map_err(|e| {
             let verb = if e.kind() == std::io::ErrorKind::IsADirectory { "read" } else { "open" };
             Exit::invalid_config(&OpError::file(verb, &path)(e), &self.mistakes)
         })?;
         let file = File::parse(&path, bytes);
         let Parsed { arguments, given, draft, .. } = std::mem::replace(self, file.apply());
+
         let mut variables = source::variables(env);
         let checks = variables.extract_if(.., |written| written.flag.name == "check-config").next();
         self.draft.config.check_config = draft.config.check_config
             || checks.is_some_and(|written| golang::parse_bool(&written.value).ok() != Some(false));
+
         self.ignored.extend(arguments.iter().chain(&variables).filter_map(|written| written.ignored(&path)));
         let kept = protections::keep_root_password(&self.ignored, &mut self.draft.config);
         let is_used = |name: &str| {
             matches!(name, "config-file" | "check-config")
-                || kept.is_some() && name.starts_with("root-password")
+                || (kept.is_some() && name.starts_with("root-password"))
         };
         let ignored = Vec::from_iter(given.into_iter().filter(|name| !is_used(name)));
         self.log_lines.extend(kept);
@@ -243,6 +272,7 @@ impl Parsed {
             }
             self.warn_of(correction);
         }
+
         self.log_lines.push(log::line!(Info, logger: "",
             "loaded server configuration, other configuration command line flags and environment variables will be ignored if provided",
             "path" = path));
@@ -250,6 +280,7 @@ impl Parsed {
             self.log_lines.push(log::line!(Warn, logger: "",
                 "ignored flags of the command line because a configuration file is used", "flags" = ignored));
         }
+
         self.mistakes.extend(arguments.iter().filter_map(|written| written.overridden(&mut self.draft)));
         for written in variables {
             if written.flag.name == "emulated-version" && self.draft.emulated_version.is_none() {
@@ -271,16 +302,20 @@ fn failed_to_verify(error: String) -> Line {
 
 /// Reports each problem with one log line. A panic determines the exit status.
 fn report_problems(mut lines: Vec<Line>, problems: Vec<Problem>) -> Exit {
-    let mut exit = Exit { status: 1, ..Exit::default() };
+    let mut exit = Exit { status: STATUS_INVALID, ..Exit::default() };
     let at_start_only = problems.iter().all(|problem| problem.stage == Stage::Start);
     for Problem { stage, text, hint, causes } in problems {
         // The hints are for the problem that is printed last.
-        if exit.status == 1 {
+        if exit.status == STATUS_INVALID {
             exit.hints = if causes.is_empty() { Vec::from_iter(hint.map(String::from)) } else { causes };
         }
         match stage {
             Stage::Usage => {
-                return Exit { status: 2, stderr: format!("{text}\nRemove the flag.\n"), ..Exit::default() };
+                return Exit {
+                    status: STATUS_USAGE_OR_PANIC,
+                    stderr: format!("{text}\nRemove the flag.\n"),
+                    ..Exit::default()
+                };
             }
             // Etcd reaches these errors only if no other check of the flags has failed.
             Stage::Start if at_start_only => {
@@ -289,12 +324,13 @@ fn report_problems(mut lines: Vec<Line>, problems: Vec<Problem>) -> Exit {
             Stage::Flags | Stage::Start => lines.push(failed_to_verify(text)),
             Stage::Panic => {
                 exit.stderr = format!("panic: {text}\n");
-                exit.status = 2;
+                exit.status = STATUS_USAGE_OR_PANIC;
             }
         }
     }
+
     // A panic of etcd prints only its text.
-    if exit.status == 1 {
+    if exit.status == STATUS_INVALID {
         exit.lines = lines;
     }
     exit

@@ -23,8 +23,8 @@ pub(super) struct Ignored {
     pub is_certain: bool,
 }
 
-/// Uses an ignored root password. A start cannot fail instead, because only a running member knows whether its cluster has
-/// served, and so needs none.
+/// Uses a root password that would be ignored. The start cannot fail instead: a cluster that has served before needs no such
+/// password, and only a running member knows whether it has.
 pub(super) fn keep_root_password(ignored: &[Ignored], config: &mut Config) -> Option<Line> {
     if config.has_root_password() {
         return None;
@@ -41,7 +41,8 @@ pub(super) fn keep_root_password(ignored: &[Ignored], config: &mut Config) -> Op
 /// Returns an error for each setting whose protection is missing. `config.data_dir` is still empty if nothing has set it.
 pub(super) fn missing(ignored: &[Ignored], config: &Config) -> Vec<String> {
     let errors = ignored.iter().filter_map(|Ignored { source, remedy, asked, .. }| {
-        let effect = open_port(&asked.config, config).or_else(|| wrong_beginning(&asked.config, config))?;
+        let effect =
+            open_port(&asked.config, config).or_else(|| missing_at_first_start(&asked.config, config))?;
         Some(format!("{source} is ignored, so {effect}; {remedy}, or remove it"))
     });
     // A key can be judged for two sections.
@@ -50,9 +51,11 @@ pub(super) fn missing(ignored: &[Ignored], config: &Config) -> Vec<String> {
     errors
 }
 
+/// Describes whom a port would admit, although the ignored setting `asked` excludes them.
 fn open_port(asked: &Config, config: &Config) -> Option<String> {
     for side in Side::BOTH.into_iter().filter(|side| config.listens_with_tls(*side)) {
-        let (asked, used) = (asked.tls_files(side), config.tls_files(side));
+        let asked = asked.tls_files(side);
+        let used = config.tls_files(side);
         let admitted = if asked.requires_client_certificate() && !used.requires_client_certificate() {
             "callers without a certificate"
         } else if !asked.trusted_ca_file.is_empty() && used.trusted_ca_file.is_empty() {
@@ -74,8 +77,9 @@ fn open_port(asked: &Config, config: &Config) -> Option<String> {
     is_open.then(|| "the client port would admit requests for any host".into())
 }
 
-/// A member that has data in the directory in effect has always used that one.
-fn wrong_beginning(asked: &Config, config: &Config) -> Option<String> {
+/// Describes the data or the authentication that a first start would lack. Returns `None` for a member that has data in the
+/// directory in effect, because it has always used that directory.
+fn missing_at_first_start(asked: &Config, config: &Config) -> Option<String> {
     let mut used = config.clone();
     used.data_dir = super::data_dir(config);
     let is_other =

@@ -26,7 +26,7 @@ pub(super) fn variables(env: &[(String, String)]) -> Vec<Written> {
     written.collect()
 }
 
-/// These scripts expect to create root themselves.
+/// Returns whether the member runs under the scripts of Bitnami's image, which expect to create the user root themselves.
 fn runs_bitnami_scripts(env: &[(String, String)]) -> bool {
     env.iter().any(|(name, value)| name == "BITNAMI_ROOT_DIR" && !value.is_empty())
 }
@@ -77,6 +77,7 @@ impl Parsed {
                 self.first_positional = rest.next().cloned();
                 return Args::Read;
             }
+
             let body = body.strip_prefix('-').unwrap_or(body);
             if body.starts_with(['-', '=']) {
                 return Args::Invalid(format!("bad flag syntax: {arg}"));
@@ -85,14 +86,18 @@ impl Parsed {
                 Some((name, value)) => (name, Some(value)),
                 None => (body, None),
             };
+
             let Some(flag) = flags_list::find(name) else {
-                let text = "that argument has both a flag and a value; join them with an equals sign".into();
-                self.hints.extend(name.contains(' ').then_some(text));
+                if name.contains(' ') {
+                    let hint = "that argument has both a flag and a value; join them with an equals sign";
+                    self.hints.push(hint.into());
+                }
                 return match name {
                     "help" | "h" => Args::Help,
                     _ => Args::Invalid(format!("flag provided but not defined: -{name}")),
                 };
             };
+
             let value = match (value, flag.is_bool()) {
                 (Some(value), _) => value,
                 (None, true) => "true",
@@ -101,6 +106,7 @@ impl Parsed {
                     None => return Args::Invalid(format!("flag needs an argument: -{name}")),
                 },
             };
+
             let written = Written { source: format!("--{name}"), flag, value: value.into() };
             self.arguments.push(written.clone());
             if let Err(reason) = self.assign(&written) {
@@ -122,7 +128,9 @@ impl Parsed {
             let cause = correction.as_ref().map(|correction| correction.mistake.text.clone());
             self.hints.extend(cause.or_else(|| written.wrong_form()));
         }
-        correction.into_iter().for_each(|correction| self.warn_of(correction));
+        if let Some(correction) = correction {
+            self.warn_of(correction);
+        }
         assigned
     }
 
@@ -141,6 +149,7 @@ impl Parsed {
             self.log_lines.push(log::line!(Warn, logger: "", "cannot set special environment variable",
                 "key" = "ETCD_VERSION", "value" = value));
         }
+
         let by_argument = self.given.clone();
         let mut used = BTreeSet::from(["ETCD_VERSION".to_string()]);
         // Bitnami's chart sets these variables by default, so an argument overrides them without a conflict.
@@ -150,17 +159,20 @@ impl Parsed {
             self.log_lines.push(log::line!(Warn, logger: "",
                 "ETCD_ROOT_PASSWORD is empty, so it does not enable authentication"));
         }
+
         for flag in flags_list::sorted() {
             let name = flag.env();
             let Some(value) = value(&name).filter(|_| !used.contains(&name)) else { continue };
             if by_argument.contains(flag.name) {
                 continue;
             }
+
             used.insert(name.clone());
             if let Err(reason) = self.assign(&Written { source: name.clone(), flag, value: value.into() }) {
                 self.errors.push(format!("invalid value {} for {name}: {reason}", quote(value)));
                 continue;
             }
+
             self.given.insert(flag.name);
             let redacted = redacted_flag_value(flag, value);
             self.log_lines.push(log::line!(Info, logger: "", "recognized and used environment variable",
@@ -178,6 +190,7 @@ impl Parsed {
     ) -> Result<(), Line> {
         let shadowed: BTreeSet<String> =
             by_argument.iter().filter_map(|n| flags_list::find(n)).map(|f| f.env()).collect();
+
         for (name, _) in env {
             if used.contains(name) {
                 continue;
@@ -271,20 +284,28 @@ pub(super) fn text(value: OsString) -> String {
 
 /// Returns the arguments without secrets. `args` does not contain the program name.
 pub(super) fn without_secrets(args: &[String]) -> Vec<String> {
+    let mut redacted = Vec::with_capacity(args.len());
     let mut next_is_secret = false;
-    let redacted = args.iter().map(|arg| {
-        if std::mem::take(&mut next_is_secret) {
-            return REMOVED.to_owned();
+    for arg in args {
+        if next_is_secret {
+            next_is_secret = false;
+            redacted.push(REMOVED.to_owned());
+            continue;
         }
+
         let body = arg.trim_start_matches('-');
         let (name, value) = body.split_once('=').map_or((body, None), |(name, value)| (name, Some(value)));
-        if arg.starts_with('-') && flags_list::find(name).is_some_and(|f| f.is_secret()) {
-            next_is_secret = value.is_none();
-            return value.map_or_else(|| arg.clone(), |_| format!("--{name}={REMOVED}"));
+        let is_secret = arg.starts_with('-') && flags_list::find(name).is_some_and(|flag| flag.is_secret());
+        if !is_secret {
+            redacted.push(without_passwords(arg));
+        } else if value.is_some() {
+            redacted.push(format!("--{name}={REMOVED}"));
+        } else {
+            next_is_secret = true;
+            redacted.push(arg.clone());
         }
-        without_passwords(arg)
-    });
-    redacted.collect()
+    }
+    redacted
 }
 
 /// Returns the value of a flag without secrets.

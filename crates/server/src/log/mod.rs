@@ -68,12 +68,14 @@ pub(crate) fn take_over() {
 /// An output cannot be opened. The text is etcd's.
 pub fn start(options: &Options) -> Result<(), supervisor::StartError> {
     take_over();
+
     let start =
         |sink| Queue::start(sink, options.format).map_err(|error| format!("cannot start a thread: {error}"));
     let queues = sink::open(options)?.into_iter().map(start).collect::<Result<_, _>>()?;
     let _ = OUTPUTS.set(Outputs { format: options.format, queues });
     LEVEL.store(options.level as u8, Ordering::Relaxed);
     options.warnings().iter().for_each(write);
+
     // The default hook writes to standard error directly, which may block.
     std::panic::set_hook(Box::new(|panic| {
         let thread = std::thread::current().name().unwrap_or_default().to_owned();
@@ -95,11 +97,14 @@ pub fn write(line: &Line) {
     if !enabled(line.level) || !SAMPLER.admits(line.level, &line.message, now) {
         return;
     }
+
     let line = with_seccomp_hint(line);
     match OUTPUTS.get() {
         Some(outputs) => {
             let text: Arc<str> = line.render(outputs.format, now).into();
-            outputs.queues.iter().for_each(|queue| queue.push(line.level, text.clone()));
+            for queue in &outputs.queues {
+                queue.push(line.level, text.clone());
+            }
         }
         None => {
             let _ = Sink::stderr().write(line.level, &line.render(Format::Json, now));
@@ -129,6 +134,10 @@ pub fn add_flush_hook(flush_other: FlushHook) {
 pub fn flush() {
     let deadline = Instant::now() + queue::FLUSH_MAX;
     let hooks = FLUSH_HOOKS.lock().clone();
-    hooks.iter().for_each(|flush_other| flush_other(deadline));
-    OUTPUTS.get().into_iter().flat_map(|outputs| &outputs.queues).for_each(|queue| queue.flush(deadline));
+    for flush_other in &hooks {
+        flush_other(deadline);
+    }
+    for queue in OUTPUTS.get().into_iter().flat_map(|outputs| &outputs.queues) {
+        queue.flush(deadline);
+    }
 }

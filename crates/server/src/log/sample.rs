@@ -35,12 +35,13 @@ impl Sampler {
         let mut hash = std::hash::DefaultHasher::new();
         message.hash(&mut hash);
         let slot = &self.levels[level as usize][usize::try_from(hash.finish() % SLOTS as u64).unwrap_or(0)];
+
         let second = now.duration_since(UNIX_EPOCH).map_or(0, |d| d.as_secs());
         if slot.second.swap(second, Ordering::Relaxed) != second {
             slot.count.store(0, Ordering::Relaxed);
         }
-        let n = slot.count.fetch_add(1, Ordering::Relaxed) + 1;
-        n <= FIRST || (n - FIRST).is_multiple_of(THEN_EVERY)
+        let count = slot.count.fetch_add(1, Ordering::Relaxed) + 1;
+        count <= FIRST || (count - FIRST).is_multiple_of(THEN_EVERY)
     }
 }
 

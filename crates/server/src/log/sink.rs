@@ -114,7 +114,8 @@ fn write_line(output: impl AsFd, line: &str, is_torn: &mut bool) -> io::Result<(
     for part in [if *is_torn { "\n" } else { "" }, line] {
         let mut rest = part.as_bytes();
         while !rest.is_empty() {
-            rest = &rest[Blocking(&output).write(rest)?..];
+            let written = Blocking(&output).write(rest)?;
+            rest = &rest[written..];
             *is_torn = true;
         }
     }
