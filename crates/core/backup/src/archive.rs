@@ -12,6 +12,8 @@ use crate::{Error, Keys, Position, envelope};
 
 /// Log objects that a reader fetches at the same time.
 const FETCHES_MAX: usize = 32;
+/// Number by which the batch of concurrent fetches grows each time.
+const FETCHES_STEP: usize = 4;
 
 /// An object in a listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,6 +81,7 @@ impl Archive<'_> {
         names.into_iter().zip(objects).collect()
     }
 
+    /// Checks and decodes a fetched object. Returns its content and its hash.
     pub fn open(self, name: Name, object: Option<Bytes>) -> Result<(Bytes, Bytes), Error> {
         let object = object.ok_or_else(|| Error::damaged(name, "is missing"))?;
         Ok((envelope::open(self.keys, name, &object)?, envelope::hash(&[&object])))
@@ -90,20 +93,26 @@ impl Archive<'_> {
     }
 
     pub(crate) fn open_log(self, name: Name, object: Option<Bytes>) -> Result<(Log, Link), Error> {
-        let ((content, hash), number) = (self.open(name, object)?, name.number());
+        let (content, hash) = self.open(name, object)?;
         let log = Log::decode(content).ok().filter(Log::is_consistent);
         let log = log.ok_or_else(|| Error::damaged(name, "is malformed"))?;
         let index = log.fingerprint.last_index;
-        Ok((log, Link { number, index, hash }))
+        Ok((log, Link { number: name.number(), index, hash }))
     }
 
     pub(crate) fn base(self, name: Name) -> Result<Base, Error> {
+        self.find_base(name)?.ok_or_else(|| Error::damaged(name, "is missing"))
+    }
+
+    /// Returns a base, or `None` if its object does not exist.
+    pub(crate) fn find_base(self, name: Name) -> Result<Option<Base>, Error> {
+        let Some(object) = self.objects.get(&name.to_string())? else { return Ok(None) };
+        let (content, _) = self.open(name, Some(object))?;
+
         let is_valid =
             |base: &Base| base.name() == name && base.after.number < u64::MAX && base.size_bytes > 0;
-        Base::decode(self.get(name)?.0)
-            .ok()
-            .filter(is_valid)
-            .ok_or_else(|| Error::damaged(name, "is malformed"))
+        let base = Base::decode(content).ok().filter(is_valid);
+        base.map(Some).ok_or_else(|| Error::damaged(name, "is malformed"))
     }
 
     /// Returns the names and stamps in a directory, without foreign ones.
@@ -138,6 +147,7 @@ impl Archive<'_> {
         if let Some(last) = self.timelines()?.pop() {
             return Ok(Some(last));
         }
+
         // A lifecycle rule expires object 0 of a timeline first.
         let last =
             self.stamps("", "")?.into_keys().filter(|name| *name != Name::Probe).map(Name::timeline).max();
@@ -164,7 +174,8 @@ impl Archive<'_> {
     /// Checks that the store refuses to overwrite an object. Some servers ignore the condition.
     pub(crate) fn check_conditional_writes(self) -> Result<(), Error> {
         let create = || self.objects.create(&Name::Probe.to_string(), "Balsa backup\n".into());
-        if create()? && create()? {
+        let overwrites = create()? && create()?;
+        if overwrites {
             let text =
                 "the store overwrites existing objects; use one that supports If-None-Match on uploads";
             return Err(Error::Failed(text.into()));
@@ -196,8 +207,9 @@ impl Iterator for Logs<'_> {
     fn next(&mut self) -> Option<Self::Item> {
         if self.fetched.is_empty() {
             // A burst of new connections would overflow the listen queue of a small server.
-            self.batch = (self.batch + 4).min(FETCHES_MAX);
-            let (timeline, numbers) = (self.timeline, self.numbers.by_ref().take(self.batch));
+            self.batch = (self.batch + FETCHES_STEP).min(FETCHES_MAX);
+            let timeline = self.timeline;
+            let numbers = self.numbers.by_ref().take(self.batch);
             self.fetched = self.archive.fetch(numbers.map(|number| Name::Log { timeline, number }));
         }
         let (name, object) = self.fetched.pop_front()?;

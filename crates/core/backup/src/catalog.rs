@@ -52,22 +52,27 @@ impl Catalog {
         let mut catalog = Catalog::default();
         for Listed { name: text, .. } in archive.objects.list("", "")? {
             match Name::parse(&text) {
-                Some(name) => drop(catalog.names.insert(name)),
+                Some(name) => {
+                    catalog.names.insert(name);
+                }
                 None if name::is_unrelated(&text) => {}
                 None => catalog.problems.push(Error::damaged(text, "is foreign: no backup has such a name")),
             }
         }
+
         let bases =
             Vec::from_iter(catalog.names.iter().copied().filter(|name| matches!(name, Name::Base { .. })));
         // A listing is not atomic. It can have a new base without the objects that were written just before.
         for timeline in BTreeSet::from_iter(bases.iter().map(|name| name.timeline())) {
             catalog.names.extend(archive.logs_after(timeline, catalog.last_log(timeline))?.into_keys());
         }
+
         for name in bases {
             if let Some(base) = Error::collect(archive.base(name), &mut catalog.problems)? {
                 catalog.add(archive, base)?;
             }
         }
+
         let mut problems = std::mem::take(&mut catalog.problems);
         catalog.retired = catalog.excuse(archive, &mut problems)?;
         Ok(Catalog { problems, ..catalog })
@@ -96,6 +101,7 @@ impl Catalog {
             let last = Name::Log { timeline, number: self.last_log(timeline) };
             let mut ends = self.spans.iter().filter_map(|span| span.bases.last()).flat_map(|base| &base.ends);
             let is_expired = ends.any(|end| end.is_expired && end.position.name() == last);
+
             problems.retain(|problem| match name_of(problem).filter(|name| name.timeline() == timeline) {
                 Some(_) if is_expired && !matches!(problem, Error::Damaged { .. }) => {
                     retired.insert(timeline);
@@ -114,6 +120,7 @@ impl Catalog {
         Ok(self.names.contains(&name) || archive.hash(name)?.is_some())
     }
 
+    /// Adds a base to the last span if it lies within that span. Otherwise begins a new span with it.
     fn add(&mut self, archive: Archive<'_>, base: Base) -> Result<(), Error> {
         let timeline = base.timeline;
         for part in (0..base.parts.len()).map(|number| base.part_name(number)) {
@@ -122,6 +129,7 @@ impl Catalog {
                 return Ok(());
             }
         }
+
         if let Some(span) = self.spans.last_mut()
             && span.timeline == timeline
             && (span.first.index..=span.last.index).contains(&base.mark.index)
@@ -135,6 +143,7 @@ impl Catalog {
             span.bases.push(base);
             return Ok(());
         }
+
         let mut end = base.after.number;
         while end < self.last_log(timeline) && self.has(archive, Name::Log { timeline, number: end + 1 })? {
             end += 1;
@@ -143,14 +152,22 @@ impl Catalog {
         if end < self.last_log(timeline) {
             self.problems.push(missing.clone());
         }
-        let (first, mut last, mut cluster_id, mut last_log) = (base.mark, base.mark, 0, base.after.number);
+
+        // The span ends with the last log object that can be read.
+        let first = base.mark;
+        let mut last = base.mark;
+        let mut cluster_id = 0;
+        let mut last_log = base.after.number;
         last.index = base.after.index;
         let mut clock = Clock::default();
         for number in (base.after.number..=end).rev().take(SKIPPED_LOGS_MAX) {
             if let Some((log, link)) = Error::collect(archive.log(timeline, number), &mut self.problems)? {
-                (cluster_id, last_log, last.index) = (log.cluster_id, number, link.index);
+                cluster_id = log.cluster_id;
+                last_log = number;
+                last.index = link.index;
                 if (log.reached.index, log.reached.time_ms) > (first.index, first.time_ms) {
-                    (last.time_ms, last.revision) = (log.reached.time_ms, log.reached.revision);
+                    last.time_ms = log.reached.time_ms;
+                    last.revision = log.reached.revision;
                 }
                 last.term = log
                     .entries
@@ -161,6 +178,7 @@ impl Catalog {
                 break;
             }
         }
+
         if last.index >= first.index {
             self.spans.push(Span { timeline, cluster_id, first, last, bases: vec![base], last_log, clock });
         } else if last_log == self.last_log(timeline) {
@@ -179,12 +197,13 @@ fn name_of(problem: &Error) -> Option<Name> {
     problem.object().and_then(Name::parse)
 }
 
-/// Returns the number of the oldest base of a timeline, and that of the log object after which its replay begins.
+/// Returns the number of the oldest base of a timeline, and the number of the log object after which its replay begins.
 fn oldest_kept(archive: Archive<'_>, timeline: u64) -> Result<(u64, u64), Error> {
     for name in archive.list(timeline, "bases")? {
-        match archive.base(name) {
-            Ok(base) => return Ok((base.number, base.after.number)),
-            Err(error) if error == Error::damaged(name, "is missing") => {}
+        match archive.find_base(name) {
+            Ok(Some(base)) => return Ok((base.number, base.after.number)),
+            // The base was deleted after the listing.
+            Ok(None) => {}
             Err(error) if error.is_of_one_object() => return Ok((name.number(), 0)),
             Err(error) => return Err(error),
         }

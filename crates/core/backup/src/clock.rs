@@ -92,9 +92,12 @@ impl Clock {
             low_ms: low_ms.saturating_sub(size_ms),
             high_ms: high_ms.saturating_add(size_ms),
         });
+
         while self.doubts.len() > DOUBTS_MAX {
-            let (oldest, next) = (self.doubts.remove(0), &mut self.doubts[0]);
-            (next.low_ms, next.high_ms) = (next.low_ms.min(oldest.low_ms), next.high_ms.max(oldest.high_ms));
+            let oldest = self.doubts.remove(0);
+            let next = &mut self.doubts[0];
+            next.low_ms = next.low_ms.min(oldest.low_ms);
+            next.high_ms = next.high_ms.max(oldest.high_ms);
         }
         Some(size_ms)
     }

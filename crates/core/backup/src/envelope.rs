@@ -16,7 +16,9 @@ const RATIO_MAX: u64 = 255;
 /// Returns the SHA-256 of the concatenated `parts`.
 pub fn hash(parts: &[&[u8]]) -> Bytes {
     let mut context = Context::new(&SHA256);
-    parts.iter().for_each(|part| context.update(part));
+    for part in parts {
+        context.update(part);
+    }
     Bytes::copy_from_slice(context.finish().as_ref())
 }
 
@@ -27,9 +29,11 @@ fn nonce() -> Nonce {
 
 /// Encodes an object. `salt` must be random.
 pub fn seal(keys: &Keys, name: Name, salt: [u8; 32], content: &[u8]) -> Bytes {
-    let (id, len) = (keys.current_id().to_be_bytes(), (content.len() as u64).to_be_bytes());
+    let id = keys.current_id().to_be_bytes();
+    let len = (content.len() as u64).to_be_bytes();
     let header = [MAGIC, &[VERSION], &id, &len, &salt].concat();
     let context = [&header, name.to_string().as_bytes()].concat();
+
     let mut body = lz4_flex::block::compress(content);
     let trailer = match keys.0.first() {
         Some(key) => {
@@ -47,10 +51,14 @@ pub fn open(keys: &Keys, name: Name, object: &[u8]) -> Result<Bytes, Error> {
     let unreadable = |what: &str| Error::Unreadable { name: name.to_string(), what: what.into() };
     let (header, body) = object.split_at_checked(HEADER_BYTES).ok_or_else(changed)?;
     let mut fields = header.strip_prefix(MAGIC).ok_or_else(changed)?;
-    let (version, id, len, salt) = (fields.get_u8(), fields.get_u64(), fields.get_u64(), fields);
+    let version = fields.get_u8();
+    let id = fields.get_u64();
+    let len = fields.get_u64();
+    let salt = fields;
     if version != VERSION {
         return Err(unreadable(&format!("has format version {version}; use a later release of Balsa")));
     }
+
     let context = [header, name.to_string().as_bytes()].concat();
     let mut body = body.to_vec();
     let block: &[u8] = match keys.0.iter().find(|key| key.id == id) {

@@ -81,7 +81,8 @@ impl Catalog {
     }
 }
 
-/// Asserts what a rescue relies on before it replaces a member's data. This holds for any backup and any files.
+/// Asserts what disaster recovery relies on before it replaces a member's data. The assertions hold for any backup and any
+/// files.
 fn assert_selection(
     (span, found): Candidate<'_>,
     relation: Relation,
@@ -112,12 +113,16 @@ fn assert_selection(
 
 /// Asserts that a choice without the operator is no guess: each other timeline that may matter precedes it.
 fn assert_unambiguous((span, found): Candidate<'_>, candidates: &[Candidate<'_>], member: &History<'_>) {
-    let rivals =
+    let others =
         candidates.iter().filter(|(other, _)| other.timeline != span.timeline && !span.follows(other));
-    for rival in rivals {
-        assert!(rival.0.last.time_ms <= span.last.time_ms, "a timeline with later writes is passed over");
-        assert_ne!(member.relation(*rival), Relation::Newer, "another timeline continues the member");
-        assert!(found == Match::Proven || rival.1 == Match::Foreign, "an unproven timeline is preferred");
+    for &(other, other_match) in others {
+        assert!(other.last.time_ms <= span.last.time_ms, "a timeline with later writes is passed over");
+        assert_ne!(
+            member.relation((other, other_match)),
+            Relation::Newer,
+            "another timeline continues the member"
+        );
+        assert!(found == Match::Proven || other_match == Match::Foreign, "an unproven timeline is preferred");
     }
 }
 
@@ -125,7 +130,7 @@ fn assert_unambiguous((span, found): Candidate<'_>, candidates: &[Candidate<'_>]
 fn choose<'a>(candidates: &[Candidate<'a>], member: &History<'_>) -> Result<Option<Candidate<'a>>, Error> {
     let last = |wanted: Match| candidates.iter().rposition(|(_, found)| *found == wanted);
     let Some(at) = last(Match::Proven).or_else(|| last(Match::Plausible)) else {
-        // A member that was just rescued has no timeline yet, but the highest revision.
+        // A member that was just recovered has no timeline yet, but the highest revision.
         if candidates.iter().all(|(span, _)| span.last.revision <= member.revision) {
             return Ok(None);
         }
@@ -187,13 +192,16 @@ impl Span {
         let mut high = self.last_log;
         while low < high {
             let middle = low.midpoint(high);
-            if archive.log(self.timeline, middle)?.1.index < index {
+            let (_, link) = archive.log(self.timeline, middle)?;
+            if link.index < index {
                 low = middle + 1;
             } else {
                 high = middle;
             }
         }
-        Ok(archive.log(self.timeline, low)?.0)
+
+        let (log, _) = archive.log(self.timeline, low)?;
+        Ok(log)
     }
 }
 

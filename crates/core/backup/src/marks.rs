@@ -20,10 +20,13 @@ impl Marks {
         if self.marks.last().is_some_and(|(last, _)| last.index >= mark.index) {
             return;
         }
-        if let Some((time_ms, since_ms)) = self.clocks_ms.replace((mark.time_ms, steady_ms)) {
+
+        let previous = self.clocks_ms.replace((mark.time_ms, steady_ms));
+        if let Some((time_ms, since_ms)) = previous {
             let jump = Jump::between(time_ms + (steady_ms - since_ms), mark.time_ms);
             self.jump = self.jump.into_iter().chain(jump).reduce(Jump::merge);
         }
+
         if self.marks.len() >= MARKS_MAX {
             self.marks = self.marks.iter().step_by(2).copied().collect();
         }

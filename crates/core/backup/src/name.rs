@@ -30,11 +30,11 @@ pub fn dir(timeline: u64, kind: &str) -> String {
     format!("{timeline:06}/{kind}")
 }
 
-/// Returns whether a name that is not that of an object stands for a folder of the backup, or is in another folder,
-/// which may hold the backup of another cluster.
+/// Returns whether a name that no object of a backup has is harmless: it stands for a folder of the backup, or is in another
+/// folder, which may hold the backup of another cluster.
 pub fn is_unrelated(text: &str) -> bool {
     let is_own =
-        |dir: &str| dir == TIMELINES || dir.len() == 6 && dir.bytes().all(|byte| byte.is_ascii_digit());
+        |dir: &str| dir == TIMELINES || (dir.len() == 6 && dir.bytes().all(|byte| byte.is_ascii_digit()));
     let text = text.trim_end_matches("_$folder$");
     match text.split_once('/') {
         Some((dir, rest)) => {
@@ -50,6 +50,7 @@ pub fn is_backup_folder(path: &str, exists: impl Fn(&str) -> bool) -> bool {
     if top == TIMELINES {
         return kind.is_empty();
     }
+
     let start = format!("{TIMELINES}/{top}");
     // A timeline may have lost its first object, but a number as high as 202603 is more likely a date.
     let is_timeline = Name::parse(&start).is_some() && (top.starts_with('0') || exists(&start));
@@ -58,7 +59,7 @@ pub fn is_backup_folder(path: &str, exists: impl Fn(&str) -> bool) -> bool {
 
 impl Name {
     pub fn parse(text: &str) -> Option<Name> {
-        // The limit leaves room to count on.
+        // The limit lets callers increment the numbers without overflow.
         let int = |digits: &str| digits.parse().ok().filter(|number| *number < u64::MAX / 2);
         let name = match text.split(['/', '-']).collect::<Vec<_>>()[..] {
             ["probe"] => Name::Probe,

@@ -131,7 +131,8 @@ pub struct Log {
 impl Log {
     /// Returns whether the entries continue those of the previous object without a gap, and all have a mark.
     pub fn is_consistent(&self) -> bool {
-        let (previous, last) = (self.previous.index, self.fingerprint.last_index);
+        let previous = self.previous.index;
+        let last = self.fingerprint.last_index;
         previous <= last
             && last < u64::MAX
             && self.entries.iter().map(raftpb::Entry::index).eq(previous + 1..=last)

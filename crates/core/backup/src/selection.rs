@@ -20,7 +20,8 @@ impl Span {
     /// Returns whether this span evidently follows another one: after a gap, or after a restore that has raised the
     /// revision. A member that has started empty by mistake does neither.
     pub(crate) fn follows(&self, other: &Span) -> bool {
-        let (first, last) = (self.first, other.last);
+        let first = self.first;
+        let last = other.last;
         // An entry creates at most one revision, and a restore begins a new log.
         let is_restored = first.revision.unsigned_abs() > first.index;
         let is_continued = self.cluster_id == other.cluster_id && first.index >= last.index;
@@ -36,6 +37,7 @@ impl Span {
                 "base {number} is not usable; give --base one of {numbers}"
             )));
         };
+
         let span = Span { first: base.mark, bases: vec![base.clone()], ..self.clone() };
         if !span.contains(target) {
             return Err(Error::NotCovered(format!(
@@ -65,6 +67,7 @@ impl Catalog {
         if spans.clone().next().is_none() {
             return "the backup has no such timeline; choose a listed one with --timeline".into();
         }
+
         let offset = |mark: Mark| match target {
             Target::Latest => 0,
             Target::Revision(revision) => i128::from(mark.revision) - i128::from(revision),
@@ -73,6 +76,7 @@ impl Catalog {
         };
         let flags =
             |span: &Span, mark: Mark| format!("--timeline={} --at-index={}", span.timeline, mark.index);
+
         let mut lines = vec!["the backup does not cover this moment".to_owned()];
         if let Some(span) =
             spans.clone().filter(|span| offset(span.last) < 0).max_by_key(|span| offset(span.last))
@@ -82,6 +86,7 @@ impl Catalog {
                 lines.push("That state is the same if the cluster was idle or stopped in between.".into());
             }
         }
+
         if let Some(span) = spans.filter(|span| offset(span.first) > 0).min_by_key(|span| offset(span.first))
         {
             lines.push(format!("For the first state after it, use instead: {}", flags(span, span.first)));
@@ -113,6 +118,7 @@ impl Catalog {
         let Some(span) = candidates.next_back() else {
             return refuse(&self.describe_uncovered(timeline, target));
         };
+
         let competes = |other: &Span| target != Target::Latest || !span.follows(other);
         if candidates.any(|other| other.timeline != span.timeline && competes(other)) {
             return refuse(match target {
@@ -123,23 +129,23 @@ impl Catalog {
                 _ => "several timelines cover this moment; choose one with --timeline",
             });
         }
+
         if target == Target::Latest {
             if timeline.is_none() && self.names.iter().any(|name| name.timeline() > span.timeline) {
                 return refuse("the newest timeline has no usable base; choose another one with --timeline");
             }
+
             let is_older_base =
                 |name: &Name| matches!(name, Name::Base { timeline, .. } if *timeline < span.timeline);
             let is_alone = self.spans.iter().all(|other| other.timeline == span.timeline);
-            if timeline.is_none()
-                && is_alone
-                && span.first.revision <= 1
-                && self.names.iter().any(is_older_base)
-            {
+            let begins_empty = span.first.revision <= 1;
+            if timeline.is_none() && is_alone && begins_empty && self.names.iter().any(is_older_base) {
                 return refuse(
                     "the newest timeline begins empty, and the older ones are not usable; see the warnings, or \
                      choose it with --timeline",
                 );
             }
+
             if span.last_log < self.last_log(span.timeline) {
                 return refuse(
                     "the end of the backup is not usable; choose an earlier moment with --at-index",

@@ -33,13 +33,16 @@ pub(super) struct Bases {
 impl Bases {
     /// Forgets the bases of the previous timeline.
     pub fn forget(&mut self) {
-        (self.last_number, self.newest, self.paused_ms, self.is_abandoned) = Default::default();
+        self.last_number = 0;
+        self.newest = None;
+        self.paused_ms = None;
+        self.is_abandoned = false;
     }
 }
 
 impl Shipper {
-    /// Returns whether the next base has failed, or is late by a whole interval. Only the store tells the latter, so that all
-    /// members know it, also after a restart.
+    /// Returns whether the next base has failed, or is late by a whole interval. Lateness is derived from the store alone, so
+    /// that all members know of it, also after a restart.
     pub(super) fn is_base_overdue(&self) -> bool {
         let is_late = self.end.as_ref().zip(self.bases.newest.as_ref()).is_some_and(|(end, base)| {
             let age_ms = end.clock.elapsed_ms.saturating_sub(base.elapsed_ms.unwrap_or(u64::MAX));
@@ -65,23 +68,33 @@ impl Shipper {
         archive: Archive<'_>,
         source: &dyn Source,
     ) -> Result<(), Error> {
-        let (timeline, mut defects) = (self.status.timeline, Vec::new());
+        let timeline = self.status.timeline;
+        let mut defects = Vec::new();
         let name = archive.list(timeline, "bases")?.pop();
         let newest = name.map_or(Ok(None), |name| Error::collect(archive.base(name), &mut defects))?;
         let known = std::mem::replace(&mut self.bases.last_number, name.map_or(0, Name::number));
+
         if known > self.bases.last_number {
             self.report_loss(Warning::Broken(Error::damaged(
                 Name::Base { timeline, number: known },
                 "is missing",
             )));
         }
+
         if newest != self.bases.newest {
-            (self.check.due_ms, self.check.defect, self.check.stalled, self.bases.is_abandoned) =
-                Default::default();
-            newest.iter().for_each(|base| self.ends.merge(&base.ends, source.steady_ms()));
+            self.check.due_ms = 0;
+            self.check.defect = None;
+            self.check.stalled = None;
+            self.bases.is_abandoned = false;
+            if let Some(base) = &newest {
+                self.ends.merge(&base.ends, source.steady_ms());
+            }
             self.bases.newest = newest;
         }
-        defects.into_iter().for_each(|defect| self.report_defect(defect));
+
+        for defect in defects {
+            self.report_defect(defect);
+        }
         Ok(())
     }
 
@@ -100,16 +113,19 @@ impl Shipper {
             self.cancel_base(source);
             return Ok(false);
         }
+
         if offset >= base.size_bytes {
             source.release_copy();
             // A base with damage would outlive the repair of the member.
             match source.is_copy_compared().filter(|_| source.may_copy()) {
+                // The base waits for the comparison.
                 Some(false) if !self.mutation.is(Mutation::BaseNotCompared) => {}
                 Some(_) => return self.publish_base(archive, source),
                 None => self.cancel_base(source),
             }
             return Ok(false);
         }
+
         let mut part = vec![0; (base.size_bytes - offset).min(self.policy.object_bytes as u64) as usize];
         if let Err(reason) = read_copy(source, &mut part, offset) {
             self.fail_base(source);
@@ -117,42 +133,49 @@ impl Shipper {
                 "the upload of a base was canceled and will be repeated: {reason}"
             )));
         }
+
         let name = base.part_name(base.parts.len());
-        base.parts.push(match archive.create(name, source.random()?, &part) {
+        let hash = match archive.create(name, source.random()?, &part) {
             Ok(Some(hash)) => hash,
             // An attempt that seemed to fail has created the part.
             Ok(None) => archive.get(name)?.1,
             Err(_) if self.mutation.is(Mutation::BackupSkipsFailedPart) => Default::default(),
             Err(error) => return Err(error),
-        });
+        };
+        base.parts.push(hash);
         self.bases.failures = 0;
         Ok(true)
     }
 
     fn begin_base(&mut self, archive: Archive<'_>, source: &mut dyn Source) -> Result<bool, Error> {
-        let steps_in = self.bases.is_abandoned && self.status.base_ms.is_none();
-        let is_in_charge = source.may_copy() && (self.is_responsible(source) || steps_in);
+        let takes_over = self.bases.is_abandoned && self.status.base_ms.is_none();
+        let is_in_charge = source.may_copy() && (self.is_responsible(source) || takes_over);
         let Some(head) = self.head.as_ref().filter(|_| is_in_charge) else {
             return Ok(false);
         };
-        let (now_ms, key_id) = (source.now_ms(), archive.keys.current_id());
+
+        let now_ms = source.now_ms();
+        let key_id = archive.keys.current_id();
         let is_due = self.bases.newest.as_ref().is_none_or(|newest| {
             let is_old = has_passed(Some(newest.mark.time_ms), self.policy.base_interval_ms, now_ms);
             // Retention relies on bases being in the order of the log.
             let follows = head.link.number >= newest.after.number && head.link.index > newest.mark.index;
-            self.check.defect.is_some() || follows && (is_old || newest.key_id != key_id)
+            self.check.defect.is_some() || (follows && (is_old || newest.key_id != key_id))
         });
         let is_paused =
             !has_passed(self.bases.paused_ms, self.policy.check_interval_ms(), source.steady_ms());
         if !is_due || is_paused {
             return Ok(false);
         }
+
         source.pin_copy()?;
         let Some(size_bytes) = source.copy().map(|copy| copy.len()) else { return Ok(false) };
-        let (random, mark) = (source.random()?, source.mark()?);
+        let random = source.random()?;
+        let mark = source.mark()?;
         // If the clock was just set back, a restore to an earlier time must not begin with this base.
         let changed = source.marks_after(head.link.index).pop().unwrap_or(head.reached);
         let mark = Mark { time_ms: mark.time_ms.max(changed.time_ms), ..mark };
+
         self.bases.failures = 0;
         self.bases.upload = Some(Base {
             timeline: head.timeline,
@@ -173,7 +196,9 @@ impl Shipper {
         if base.mark.index > head.link.index {
             return Ok(false);
         }
-        (base.elapsed_ms, base.ends) = (Some(head.clock.elapsed_ms), self.ends.to_vec());
+
+        base.elapsed_ms = Some(head.clock.elapsed_ms);
+        base.ends = self.ends.to_vec();
         self.read_newest_base(archive, source)?;
         // The upload ends here even after an error. Its parts must stay, because the base may still appear.
         if let Some(base) = self.bases.upload.take().filter(|base| base.number > self.bases.last_number) {

@@ -12,8 +12,9 @@ use crate::name::{self, Name};
 use crate::record::{Base, Link, Log};
 use crate::{Archive, Error};
 
-/// Limits on the log objects in a sample, and on its parts.
+/// Limit on the objects of each kind that a sample reads for the first time.
 const NEW_READS_MAX: usize = 64;
+/// Number of further objects of each kind that a sample may read.
 const REPEATED_READS_MAX: usize = 8;
 
 /// What is known about the objects of the newest chain.
@@ -64,14 +65,17 @@ impl Chain {
         if end.index < base.mark.index || end.number < base.after.number {
             return Err(Error::damaged(log(end.number + 1), "is missing"));
         }
+
         let logs = Vec::from_iter((base.after.number + 1..=end.number).map(log));
         let parts = Vec::from_iter((0..base.parts.len()).map(|number| base.part_name(number)));
         let dir = name::dir(base.timeline, "parts");
         let mut stamps = archive.stamps(&dir, &format!("{dir}/{:08}", base.number))?;
         stamps.append(&mut archive.logs_after(base.timeline, base.after.number)?);
+
         self.objects.retain(|name, _| logs.binary_search(name).or(parts.binary_search(name)).is_ok());
         self.checks += 1;
         let read_earlier = std::mem::take(&mut self.read_earlier);
+
         for (kind, mut names) in [logs.clone(), parts].into_iter().enumerate() {
             for name in &names {
                 let stamp = stamps.get(name).copied();
@@ -84,6 +88,7 @@ impl Chain {
                     self.read(archive, base, *name, stamp)?;
                 }
             }
+
             names.sort_by_key(|name| self.objects[name].check);
             let new = names.partition_point(|name| self.objects[name].check == 0);
             self.debts[kind] = self.debts[kind].saturating_sub(sample_bytes as u64);
@@ -93,6 +98,7 @@ impl Chain {
                 }
             }
         }
+
         let foreign =
             |name| Err(Error::damaged(name, "is foreign: it does not continue the object before it"));
         let mut before = Some(&base.after);
@@ -123,16 +129,20 @@ impl Chain {
     ) -> Result<usize, Error> {
         self.objects.insert(name, Seen::default());
         let object = archive.objects.get(&name.to_string())?;
-        let (bytes, mut links) = (object.as_ref().map_or(0, |object| object.len()), None);
+        let bytes = object.as_ref().map_or(0, |object| object.len());
+        let mut links = None;
+
         if let Name::Log { .. } = name {
             let (Log { previous, .. }, own) = archive.open_log(name, object)?;
             // The hash shares the buffer of the whole object.
             links = Some((Link { hash: previous.hash.to_vec().into(), ..previous }, own));
-        } else if archive.open(name, object)?.1
-            != base.parts.get(name.number() as usize).cloned().unwrap_or_default()
-        {
-            return Err(Error::damaged(name, "is foreign: its base has another hash for it"));
+        } else {
+            let (_, hash) = archive.open(name, object)?;
+            if hash != base.parts.get(name.number() as usize).cloned().unwrap_or_default() {
+                return Err(Error::damaged(name, "is foreign: its base has another hash for it"));
+            }
         }
+
         self.objects.insert(name, Seen { stamp, check: self.checks, links });
         Ok(bytes)
     }

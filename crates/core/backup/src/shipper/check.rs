@@ -76,7 +76,9 @@ impl Shipper {
         let head =
             self.head.clone().filter(|head| head.clock.outlived < timeline && self.is_responsible(source));
         let Some(head) = head else { return Ok(()) };
-        if std::mem::replace(&mut self.check.outlived, timeline) != timeline {
+
+        if self.check.outlived != timeline {
+            self.check.outlived = timeline;
             self.warnings.push(Warning::OtherHistory { timeline, revision: last.revision });
         }
         // A busy cluster records it with its next entries.
@@ -98,19 +100,27 @@ impl Shipper {
             match self.check.chain.check(archive, base, &end.link, self.policy.sample_bytes) {
                 Err(error) if !error.is_of_one_object() => return Err(error),
                 // Another member may have written or deleted objects meanwhile, so a defect must show twice.
-                Err(_) if suspected.replace(base.upload) != Some(base.upload) => {}
+                Err(_) if suspected != Some(base.upload) => suspected = Some(base.upload),
                 Err(error) if !self.mutation.is(Mutation::BackupIgnoresLostObject) => break Some(error),
                 _ => {
                     let last = if end.reached.index > base.mark.index { end.reached } else { base.mark };
                     self.status.base_ms = Some(base.mark.time_ms);
                     self.status.restorable = Some(current_state(source, last.index).unwrap_or(last));
-                    (self.check.is_broken, self.check.defect, self.check.stalled) = (false, None, None);
+                    self.check.is_broken = false;
+                    self.check.defect = None;
+                    self.check.stalled = None;
                     return Ok(());
                 }
             }
         };
-        (self.status.base_ms, self.status.restorable) = (None, None);
-        defect.into_iter().for_each(|defect| self.report_defect(defect));
+
+        self.status.base_ms = None;
+        self.status.restorable = None;
+        if let Some(defect) = defect {
+            self.report_defect(defect);
+        }
+
+        // The upload of a base counts as abandoned if the number of parts has not changed for a whole check interval.
         let parts = archive.list(self.status.timeline, "parts")?.len();
         self.check.stalled.take_if(|(before, _)| *before != parts);
         let (_, since_ms) = *self.check.stalled.get_or_insert((parts, source.steady_ms()));
@@ -120,15 +130,18 @@ impl Shipper {
     }
 
     pub(super) fn report_defect(&mut self, defect: Error) {
-        if self.check.defect.replace(defect.clone()).as_ref() != Some(&defect) {
+        if self.check.defect.as_ref() != Some(&defect) {
+            self.check.defect = Some(defect.clone());
             self.report_loss(Warning::Broken(defect));
         }
     }
 
     /// Warns, and withdraws the claim that the backup can be restored.
     pub(super) fn report_loss(&mut self, warning: Warning) {
-        (self.status.base_ms, self.status.restorable) = (None, None);
-        (self.check.is_broken, self.check.due_ms) = (true, 0);
+        self.status.base_ms = None;
+        self.status.restorable = None;
+        self.check.is_broken = true;
+        self.check.due_ms = 0;
         self.warnings.push(warning);
     }
 
@@ -149,7 +162,9 @@ impl Shipper {
                 return Ok(());
             }
         }
-        (self.check.unshared_ms, self.check.is_unshared) = (None, false);
+
+        self.check.unshared_ms = None;
+        self.check.is_unshared = false;
         self.check.was_shared |= has_peers;
         Ok(())
     }

@@ -29,11 +29,13 @@ impl Deputy {
         source: &mut dyn Source,
         is_urgent: bool,
     ) -> Result<Option<(u64, u64)>, Error> {
-        let (index, shipper) = (self.shipper.status.index, &mut self.shipper);
+        let index = self.shipper.status.index;
+        let shipper = &mut self.shipper;
         if is_urgent {
             shipper.hurry();
         }
         shipper.ship(archive, source)?;
+
         let has_advanced = shipper.status.index > index;
         self.has_shipped |= has_advanced;
         Ok(has_advanced.then(|| (shipper.status.index, shipper.needed_index())))
@@ -43,8 +45,10 @@ impl Deputy {
 impl Shipper {
     pub(super) fn deputy(&self) -> Deputy {
         let Shipper { policy, status, goal, round_ms, looked_ms, is_store_checked, jump, .. } = *self;
-        let (head, end, position, ends) =
-            (self.head.clone(), self.end.clone(), self.position.clone(), self.ends.clone());
+        let head = self.head.clone();
+        let end = self.end.clone();
+        let position = self.position.clone();
+        let ends = self.ends.clone();
         let shipper = Shipper {
             policy,
             status,
@@ -69,14 +73,16 @@ impl Shipper {
         if !has_shipped {
             return;
         }
+
         self.warnings.append(&mut shipper.warnings);
         let own = self.head.as_ref().map(|own| (own.timeline, own.link.number));
         let continues = |head: &super::Head| {
             own.is_some_and(|(timeline, number)| timeline == head.timeline && number <= head.link.number)
         };
         if let Some(head) = shipper.head.filter(continues) {
-            (self.goal, self.round_ms, self.status.is_shipping) =
-                (shipper.goal, shipper.round_ms, shipper.status.is_shipping);
+            self.goal = shipper.goal;
+            self.round_ms = shipper.round_ms;
+            self.status.is_shipping = shipper.status.is_shipping;
             self.ends.copy_from(&shipper.ends, head.timeline);
             self.set_end(head.clone());
             self.head = Some(head);

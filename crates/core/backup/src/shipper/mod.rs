@@ -39,8 +39,9 @@ pub use status::{Problem, Status, Warning};
 const STANDBY_INTERVALS: u64 = 3;
 /// Intervals after which a member that does not ship expects a change to be in the backup.
 const OVERDUE_INTERVALS: u64 = 2;
-/// Intervals between two checks of the backup, and a limit on that time.
+/// Intervals between two checks of the backup.
 const CHECK_INTERVALS: u64 = 30;
+/// Limit on the time between two checks.
 const CHECK_INTERVAL_MAX_MS: u64 = 300_000;
 
 /// The member whose data is shipped. Calls may block.
@@ -81,7 +82,7 @@ pub trait Source {
     fn emulation(&self) -> Arc<store::Emulation> {
         Arc::default()
     }
-    /// Returns whether this member may be a copy, and a timeline that ends at `index` that of its original.
+    /// Returns whether this member may be a copy of another, to which a timeline that ends at `index` would belong.
     fn may_be_copied_after(&self, _index: u64) -> bool {
         false
     }
@@ -215,8 +216,8 @@ impl Shipper {
 
     /// Returns what the next run should know. Save it after each check, and when [`Shipper::is_uploading`] has changed.
     pub fn carryover(&self) -> Carryover {
-        let (chain, upload) =
-            (&self.check.chain, self.incomplete_base().or(self.retention.interrupted.as_ref()).cloned());
+        let chain = &self.check.chain;
+        let upload = self.incomplete_base().or(self.retention.interrupted.as_ref()).cloned();
         Carryover { ends: self.ends.to_vec(), read: chain.read_so_far(), debts: chain.debts.into(), upload }
     }
 
@@ -258,7 +259,8 @@ impl Shipper {
 
     /// Lets the next step begin a round, because the WAL has grown much.
     pub fn hurry(&mut self) {
-        (self.round_ms, self.looked_ms) = (None, None);
+        self.round_ms = None;
+        self.looked_ms = None;
     }
 
     /// Ships at most one object of entries and one part of a base. Returns the time until the next step, in
@@ -274,10 +276,14 @@ impl Shipper {
             self.warn_if_purged(source, self.status.index);
         }
         let pruned = self.prune(archive, source);
-        let (is_uploading, (), is_pruning) = (uploaded?, checked?, pruned?);
+
+        let is_uploading = uploaded?;
+        checked?;
+        let is_pruning = pruned?;
         if is_pruning || is_uploading || self.goal.is_some() || self.read_back(archive, source)? {
             return Ok(0);
         }
+
         let round_ms = self.round_ms.map_or(0, |last_ms| last_ms.saturating_add(self.policy.interval_ms));
         Ok(round_ms.min(self.check.due_ms).saturating_sub(source.steady_ms()))
     }
@@ -320,6 +326,7 @@ impl Shipper {
         if has_lost_race || has_passed(self.round_ms, self.policy.interval_ms, source.steady_ms()) {
             self.begin_round(archive, source)?;
         }
+
         let Some(goal) = self.goal.take() else { return Ok(()) };
         let Some(head) = self.head.take_if(|head| head.link.index < goal.index) else { return Ok(()) };
         let entries = source.entries(head.link.index + 1, goal, self.policy.object_bytes)?;
@@ -335,11 +342,15 @@ impl Shipper {
         let Policy { interval_ms, .. } = self.policy;
         let standby_ms = interval_ms.saturating_mul(STANDBY_INTERVALS);
         let steady_ms = source.steady_ms();
-        (self.goal, self.round_ms) = (None, Some(steady_ms));
-        let (now, is_responsible) = (source.mark()?, self.is_responsible(source));
+        self.goal = None;
+        self.round_ms = Some(steady_ms);
+        let now = source.mark()?;
+        let is_responsible = self.is_responsible(source);
+
         if now.index == self.status.index && self.status.base_ms.is_some() {
             return Ok(());
         }
+
         // An object must not go into another store, or after an end that was lost.
         if let Some(head) = self.head.as_ref().filter(|_| is_responsible && self.status.is_shipping)
             && Error::collect(archive.contains(&head.position()), &mut Vec::new())? == Some(true)
@@ -347,26 +358,34 @@ impl Shipper {
             self.goal = Some(now);
             return Ok(());
         }
+
         let is_urgent = (self.is_stopping || self.has_overdue_change(source)) && !source.differs();
         if !is_responsible && !is_urgent && !has_passed(self.looked_ms, standby_ms, steady_ms) {
             return Ok(());
         }
+
         // Time in which the store has failed does not count: the other members could not ship either.
-        let (awaited, known_index) = (self.awaited.take(), self.status.index);
+        let awaited = self.awaited.take();
+        let known_index = self.status.index;
         let found = self.find_timeline(archive, source)?;
         self.looked_ms = Some(steady_ms);
         let awaited = awaited.filter(|(index, _)| found.index < Some(*index));
         let (_, awaited_ms) = *self.awaited.insert(awaited.unwrap_or((now.index, steady_ms)));
+
         // If the timeline has grown since the last look, another member ships.
         if is_urgent && self.head.is_some() && (self.is_stopping || self.status.index == known_index) {
             self.goal = Some(now);
             return Ok(());
         }
+
         // A new timeline means a gap, so members whose WAL can continue the old one go first.
         let leaves_gap = self.head.is_none() && found.index.is_some();
         if leaves_gap {
             self.warn_if_purged(source, found.index.unwrap_or(0));
         }
+
+        // The member waits before it writes, so that better suited members go first: one period if it is not responsible,
+        // two more if its data differs, and four more if it would leave a gap that another voter might avoid.
         let turns = u64::from(!self.is_responsible(source))
             + 2 * u64::from(source.differs())
             + 4 * u64::from(leaves_gap && !source.is_only_voter());
@@ -393,25 +412,33 @@ impl Shipper {
             archive.check_conditional_writes()?;
             self.is_store_checked = true;
         }
-        let (mut clock, steady_ms) = (head.clock.clone(), source.steady_ms());
+
+        let mut clock = head.clock.clone();
+        let steady_ms = source.steady_ms();
         if number > 0 {
             clock.outlived = clock.outlived.max(self.check.outlived);
             clock.elapsed_ms =
                 clock.elapsed_ms.saturating_add(self.ends.observe(head.position(), steady_ms).age_ms);
         }
-        let (timeline, fingerprint) = (head.timeline, head.fingerprint.extended(entries));
+
+        let timeline = head.timeline;
+        let fingerprint = head.fingerprint.extended(entries);
         let index = fingerprint.last_index;
         let mut marks = source.marks_after(head.link.index);
         marks.retain(|mark| mark.index <= goal.index);
         marks.push(goal);
         marks.truncate(marks.partition_point(|mark| mark.index < index) + 1);
+
         self.jump = self.jump.into_iter().chain(source.take_jump()).reduce(Jump::merge);
         // A member that lagged has recorded later times than this one, although no clock is wrong.
         if self.jump.is_none() && head.reached.time_ms <= source.now_ms() {
-            marks.iter_mut().for_each(|mark| mark.time_ms = mark.time_ms.max(head.reached.time_ms));
+            for mark in &mut marks {
+                mark.time_ms = mark.time_ms.max(head.reached.time_ms);
+            }
         }
         let reached = marks.iter().rfind(|mark| mark.index <= index).copied().unwrap_or(head.reached);
         let jump_ms = clock.note(number, head.reached, &marks, self.jump);
+
         let Policy { cluster_id, options, retention_ms, .. } = self.policy;
         let entries = entries.iter().map(wal::codec::entry_to_proto).collect();
         let log = Log {
@@ -426,14 +453,17 @@ impl Shipper {
             clock: Some(clock),
             emulation: source.emulation().to_string(),
         };
+
         let name = Name::Log { timeline, number };
         let hash = archive.create(name, source.random()?, &log.encode_to_vec())?;
         let hash = hash.or_else(|| self.mutation.is(Mutation::BackupIgnoresLostRace).then(Default::default));
         self.status.is_shipping = hash.is_some();
         let Some(hash) = hash else {
             // After a lost race, the next attempt has another name.
-            return if self.refused.replace(name) == Some(name) { Err(conflict(name)) } else { Ok(()) };
+            let previous = self.refused.replace(name);
+            return if previous == Some(name) { Err(conflict(name)) } else { Ok(()) };
         };
+
         let head = Head::new(timeline, log, Link { number, index, hash });
         self.ends.observe(head.position(), steady_ms);
         self.set_end(head.clone());
@@ -447,13 +477,18 @@ impl Shipper {
         if end.timeline != self.status.timeline {
             self.forget_timeline();
         }
-        (self.status.timeline, self.status.index) = (end.timeline, end.link.index);
-        (self.position, self.end) = (Some(end.position()), Some(end));
+        self.status.timeline = end.timeline;
+        self.status.index = end.link.index;
+        self.position = Some(end.position());
+        self.end = Some(end);
     }
 
     fn forget_timeline(&mut self) {
-        (self.end, self.status.base_ms, self.status.restorable) = (None, None, None);
-        (self.check.defect, self.check.stalled) = (None, None);
+        self.end = None;
+        self.status.base_ms = None;
+        self.status.restorable = None;
+        self.check.defect = None;
+        self.check.stalled = None;
         self.check.chain.forget();
         self.bases.forget();
     }

@@ -16,6 +16,8 @@ use crate::{Archive, Error, Position};
 const DELETES_MAX: usize = 250;
 /// Retention runs after each base, and this often in a base interval.
 const RUNS_PER_BASE: u64 = 4;
+/// Number of whole bases that stay at least. The second one remains in case the newest is damaged.
+const WHOLE_BASES_MIN: usize = 2;
 
 #[derive(Default)]
 pub(super) struct Retention {
@@ -44,21 +46,30 @@ impl Shipper {
             let parts = 0..base.size_bytes.div_ceil(self.policy.object_bytes as u64) as usize;
             self.retention.expired.extend(parts.map(|number| base.part_name(number)));
         }
+
         let Retention { expired, timelines, begun_ms, longest_ms, .. } = &mut self.retention;
         let is_due = has_passed(*begun_ms, self.policy.base_interval_ms / RUNS_PER_BASE, source.steady_ms());
         if let Some(first) = expired.front() {
             let count = if matches!(first, Name::Base { .. }) { 1 } else { expired.len().min(DELETES_MAX) };
             let names = Vec::from_iter(expired.drain(..count).map(|name| name.to_string()));
             // A base that may still exist needs its parts and its log. The next run finds all of them again.
-            archive.objects.delete(&names).inspect_err(|_| expired.clear())?;
+            if let Err(error) = archive.objects.delete(&names) {
+                expired.clear();
+                return Err(error);
+            }
         } else if let Some(timeline) = timelines.pop() {
             match self.examine(archive, source, timeline) {
+                Ok(()) => {}
                 Err(error) if error.is_of_one_object() => {}
-                // The period of this timeline may protect the older ones.
-                result => result.inspect_err(|_| self.retention.timelines.clear())?,
+                Err(error) => {
+                    // The period of this timeline may protect the older ones, so they are not examined without it.
+                    self.retention.timelines.clear();
+                    return Err(error);
+                }
             }
         } else if is_due && self.policy.retention_ms > 0 && self.status.timeline != 0 {
-            (*begun_ms, *longest_ms) = (Some(source.steady_ms()), self.policy.retention_ms);
+            *begun_ms = Some(source.steady_ms());
+            *longest_ms = self.policy.retention_ms;
             *timelines = archive.timelines()?;
         }
         Ok(!self.retention.expired.is_empty() || !self.retention.timelines.is_empty())
@@ -70,6 +81,7 @@ impl Shipper {
         let (last, link) = archive.log(timeline, logs.last().map_or(0, |name| name.number()))?;
         let asked_ms = if last.retention_ms == 0 { u64::MAX } else { last.retention_ms };
         self.retention.longest_ms = self.retention.longest_ms.max(asked_ms);
+
         let is_own = timeline == self.status.timeline;
         let period_ms =
             if is_own { asked_ms.max(self.policy.retention_ms) } else { self.retention.longest_ms };
@@ -78,7 +90,9 @@ impl Shipper {
         if asked_ms == u64::MAX {
             return Ok(());
         }
-        let (end, elapsed_ms) = (end.clone(), last.clock.map_or(0, |clock| clock.elapsed_ms));
+
+        let end = end.clone();
+        let elapsed_ms = last.clock.map_or(0, |clock| clock.elapsed_ms);
         let is_old = |base: &Base| {
             if self.mutation.is(Mutation::RetentionTrustsWallClock) {
                 return source.now_ms().saturating_sub(base.mark.time_ms) >= period_ms;
@@ -93,7 +107,9 @@ impl Shipper {
         let parts = BTreeSet::from_iter(archive.list(timeline, "parts")?);
         // The bases that stay, with `None` for those that this member cannot read.
         let mut kept = BTreeMap::new();
-        let (mut whole, mut is_covered, mut missing) = (0, false, None);
+        let mut whole = 0;
+        let mut is_covered = false;
+        let mut missing = None;
         while !is_covered && let Some(name) = bases.pop() {
             let base = Error::collect(archive.base(name), &mut Vec::new())?;
             if let Some(base) = &base {
@@ -101,12 +117,12 @@ impl Shipper {
                     .map(|number| base.part_name(number))
                     .find(|part| !parts.contains(part));
                 whole += usize::from(lost.is_none());
-                // A second base remains in case that the newest is damaged.
-                is_covered = lost.is_none() && whole >= 2 && is_old(base);
+                is_covered = lost.is_none() && whole >= WHOLE_BASES_MIN && is_old(base);
                 missing = missing.or(lost);
             }
             kept.insert(name.number(), base);
         }
+
         let firsts = kept.values().flatten().map(|base| base.after.number);
         let first =
             if self.mutation.is(Mutation::BackupPrunesNeededLog) { firsts.max() } else { firsts.min() };
@@ -114,11 +130,13 @@ impl Shipper {
         let mut needed = (first + 1..end.position.link.number).map(|number| Name::Log { timeline, number });
         if let Some(name) = missing.or_else(|| needed.rfind(|name| logs.binary_search(name).is_err()))
             && archive.hash(name)?.is_none()
-            && self.retention.missing.insert(timeline, name) != Some(name)
-            && !end.is_expired
         {
-            self.warnings.push(Warning::HistoryLost(Error::damaged(name, "is missing")));
+            let reported = self.retention.missing.insert(timeline, name);
+            if reported != Some(name) && !end.is_expired {
+                self.warnings.push(Warning::HistoryLost(Error::damaged(name, "is missing")));
+            }
         }
+
         if let Some(oldest) = kept.values().next().and_then(Option::as_ref)
             && is_own
             && !is_old(oldest)
@@ -128,6 +146,7 @@ impl Shipper {
             self.retention.shortened = Some(oldest.name());
             self.warnings.push(Warning::Shortened(oldest.name().to_string()));
         }
+
         // An upload can only be published under a number that is still free.
         let is_unused = |name: &Name| {
             matches!(*name, Name::Part { base, upload, .. } if base <= newest

@@ -36,7 +36,7 @@ pub enum Problem {
     BaseOverdue,
 }
 
-/// An event that the operator must hear of, even if the shipper heals the backup.
+/// An event that must be reported to the operator, even if the shipper repairs the backup.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs)]
 pub enum Warning {

@@ -43,30 +43,35 @@ impl Shipper {
             other: None,
             newer: None,
         };
+
         self.timelines.clone_from(&timelines);
         self.ends.retain(&timelines);
         self.large_ends.retain(|timeline, _| timelines.iter().rev().take(2).any(|newest| newest == timeline));
         self.report_lost_position(source, |known| !timelines.contains(&known.timeline));
+
         for timeline in timelines.into_iter().rev() {
             let (number, stamp) = archive.last_log(timeline, self.ends.number(timeline))?;
             let (log, link) = match self.read_end(archive, Name::Log { timeline, number }, stamp) {
                 Ok(last) => last,
                 Err(error @ (Error::Damaged { .. } | Error::Archived(_))) => {
-                    if self.position.take_if(|known| known.timeline == timeline).is_some() {
+                    let lost = self.position.take_if(|known| known.timeline == timeline);
+                    if lost.is_some() {
                         self.report_loss(Warning::Broken(error));
                     }
                     found.index.get_or_insert(0);
                     continue;
                 }
-                // The key of an old timeline may be retired. Without that of the newest, this member is misconfigured.
+                // The key of an old timeline may be retired. A member without the key of the newest one is misconfigured.
                 Err(Error::Unreadable { .. }) if timeline + 1 < found.next_timeline => continue,
                 Err(error) => return Err(error),
             };
+
             self.report_lost_position(source, |known| {
                 known.timeline == timeline && known.link.number >= number && known.link != link
             });
             self.ends.observe(Position { timeline, link: link.clone() }, source.steady_ms());
-            let (index, history) = (link.index, self.compare(&log, source)?);
+            let index = link.index;
+            let history = self.compare(&log, source)?;
             let end = Head::new(timeline, log, link);
             match history {
                 History::Other => {
@@ -83,10 +88,15 @@ impl Shipper {
                     continue;
                 }
             }
+
             self.set_end(end);
-            self.read_newest_base(archive, source).inspect_err(|_| self.head = None)?;
+            if let Err(error) = self.read_newest_base(archive, source) {
+                self.head = None;
+                return Err(error);
+            }
             return Ok(Found { index: Some(index), ..found });
         }
+
         self.status.is_shipping = false;
         self.forget_timeline();
         Ok(found)
@@ -99,12 +109,14 @@ impl Shipper {
         {
             return Ok(end.clone());
         }
+
         let result = archive.log(name.timeline(), name.number());
         if let Ok(end) = &result
             && end.0.encoded_len() > self.policy.sample_bytes
         {
             self.large_ends.insert(name.timeline(), ((name, stamp), end.clone()));
         }
+
         if let Err(Error::Unreadable { .. }) = result {
             if let Some(known) = self.position.as_ref().filter(|known| known.name() == name)
                 && !archive.contains(known)?
@@ -123,7 +135,9 @@ impl Shipper {
         if let Some(known) = self.position.take_if(|known| is_lost(known)) {
             self.cancel_base(source);
             self.forget_timeline();
-            (self.retention, self.is_store_checked, self.round_ms) = Default::default();
+            self.retention = Default::default();
+            self.is_store_checked = false;
+            self.round_ms = None;
             self.status.timeline = known.timeline;
             self.report_loss(Warning::StoreChanged(known.name().to_string()));
         }
@@ -134,6 +148,7 @@ impl Shipper {
         if log.cluster_id != self.policy.cluster_id {
             return Ok(History::Other);
         }
+
         if source.mark()?.index < last_index {
             source.linearize()?;
         }
@@ -141,7 +156,9 @@ impl Shipper {
         if now.index < last_index {
             return Ok(History::Other);
         }
-        let (mut own, mut next) = (Fingerprint::default(), first_index);
+
+        let mut own = Fingerprint::default();
+        let mut next = first_index;
         while next <= last_index {
             let mut entries = source.entries(next, now, self.policy.object_bytes / 16)?;
             entries.retain(|entry| entry.index.0 <= last_index);
@@ -151,6 +168,7 @@ impl Shipper {
             own = own.extended(&entries);
             next = own.last_index + 1;
         }
+
         let is_same = own == log.fingerprint || self.mutation.is(Mutation::BackupJoinsForeignTimeline);
         Ok(if is_same { History::Same } else { History::Other })
     }
@@ -168,6 +186,7 @@ impl Shipper {
         if self.is_deputy || !has_passed(self.timeline_begun_ms, pause_ms, source.steady_ms()) {
             return Ok(());
         }
+
         source.linearize()?;
         let mut timeline = found.next_timeline.max(self.status.timeline + 1);
         for name in archive.stamps("", "")?.into_keys() {
@@ -178,6 +197,7 @@ impl Shipper {
             // A timeline that has lost its object 0 keeps its number.
             timeline = timeline.max(name.timeline() + 1);
         }
+
         let now = source.mark()?;
         for first in (now.index.saturating_sub(LOOKBACK_MAX) + 1..=now.index).rev() {
             let entries = source.entries(first, now, usize::MAX)?;
@@ -193,11 +213,12 @@ impl Shipper {
                 if self.head.is_some() {
                     self.timeline_begun_ms = Some(source.steady_ms());
                     let other = found.other.filter(|(revision, _)| is_displaced || *revision > now.revision);
-                    self.warnings.extend(
-                        other.map(|(revision, timeline)| Warning::OtherHistory { timeline, revision }),
-                    );
-                    self.warnings
-                        .extend(found.index.map(|_| Warning::Gap { timeline, revision: now.revision }));
+                    if let Some((revision, timeline)) = other {
+                        self.warnings.push(Warning::OtherHistory { timeline, revision });
+                    }
+                    if found.index.is_some() {
+                        self.warnings.push(Warning::Gap { timeline, revision: now.revision });
+                    }
                 }
                 return Ok(());
             }
