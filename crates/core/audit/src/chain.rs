@@ -70,6 +70,7 @@ impl Chain {
         out.extend_from_slice(HEAD);
         crate::line::number(out, self.seq);
         fields(out);
+
         let end = out.len();
         out.extend_from_slice(&self.hash.0);
         self.hash = Hash::digest(&out[start..]);
@@ -104,6 +105,7 @@ impl Chain {
             let text = text.strip_suffix(b"-").unwrap_or(text);
             serde_json::from_slice::<IgnoredAny>(text).is_err_and(|error| error.is_eof())
         };
+
         !bytes.is_empty()
             && (text.starts_with(HEAD) || HEAD.starts_with(written))
             && !text.iter().any(|byte| *byte < b' ')
@@ -125,7 +127,8 @@ impl<'a> Line<'a> {
     /// Parses a line without its newline. Returns `None` if it is incomplete.
     pub fn parse(line: &'a [u8]) -> Option<Line<'a>> {
         let (text, hash) = line.strip_suffix(TAIL)?.split_last_chunk::<HEX_LEN>()?;
-        let (text, hash) = (text.strip_suffix(HASH_FIELD)?, Hash::parse(hash)?);
+        let text = text.strip_suffix(HASH_FIELD)?;
+        let hash = Hash::parse(hash)?;
         let digits = text.strip_prefix(HEAD)?.split(|c| !c.is_ascii_digit()).next()?;
         let seq = std::str::from_utf8(digits).ok()?.parse().ok()?;
         Some(Line { text, chain: Chain { seq, hash } })

@@ -105,12 +105,14 @@ fn fields(record: &Record, out: &mut Vec<u8>) {
         text(out, "cert_cn", &certificate.common_name);
         text(out, "cert_serial", &certificate.serial);
     }
+
     write_unescaped(out, "method", record.method);
     match record.stage {
         Stage::Completed => {}
         Stage::Created => write_unescaped(out, "stage", "created"),
         Stage::Ended => write_unescaped(out, "stage", "ended"),
     }
+
     subject(&record.subject, out);
     if let Some(succeeded) = record.succeeded {
         name(out, "succeeded");
@@ -120,6 +122,7 @@ fn fields(record: &Record, out: &mut Vec<u8>) {
         name(out, "revision");
         number(out, record.revision.unsigned_abs());
     }
+
     write_unescaped(out, "code", record.code);
     name(out, "duration_us");
     number(out, u64::try_from(record.duration.as_micros()).unwrap_or(u64::MAX));
@@ -134,23 +137,22 @@ fn subject(subject: &Subject, out: &mut Vec<u8>) {
         Keys::Named(one) | Keys::Permission(one) => one.iter().for_each(|operation| keys(&operation, out)),
         Keys::Txn(all) | Keys::Implied(all) => operations(all, out),
     }
+
     if let Some(user) = &subject.user {
         text(out, "target_user", user);
     }
     if let Some(role) = &subject.role {
         text(out, "target_role", role);
     }
+
     // Writing to a vector does not fail.
-    let _ = match subject.lease {
-        0 => Ok(()),
-        lease => write!(out, ",\"lease\":\"{lease:016x}\""),
-    };
-    let _ = match subject.member {
-        0 => Ok(()),
-        member => write!(out, ",\"target_member\":\"{member:x}\""),
-    };
+    if subject.lease != 0 {
+        let _ = write!(out, ",\"lease\":\"{:016x}\"", subject.lease);
+    }
+    if subject.member != 0 {
+        let _ = write!(out, ",\"target_member\":\"{:x}\"", subject.member);
+    }
     if subject.at_revision != 0 {
-        // Writing to a vector does not fail.
         let _ = write!(out, ",\"at_revision\":{}", subject.at_revision);
     }
 }
@@ -264,6 +266,7 @@ impl Clock {
             // Writing to a vector does not fail.
             let _ = write!(self.text, ",\"time\":\"{}.", time.unwrap_or_default().format("%FT%T"));
         }
+
         out.extend_from_slice(&self.text);
         let mut digits = [b'0'; 6];
         let mut rest = since_epoch.subsec_micros();

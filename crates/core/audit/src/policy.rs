@@ -87,6 +87,7 @@ impl Policy {
             }
             rules.push(rule.clone());
         }
+
         let is_recorded = default != Level::None || rules.iter().any(|rule| rule.level != Level::None);
         is_recorded.then(|| MethodPolicy { rules: rules.into(), default })
     }

@@ -103,7 +103,8 @@ pub fn verify<R: BufRead>(
 ) -> Result<Report, VerifyError> {
     let mut verifier =
         Verifier { report: Report::default(), anchor, is_first_file: true, torn: Vec::new(), torn_at: 0 };
-    let (mut file, mut line) = (String::new(), 0);
+    let mut file = String::new();
+    let mut line = 0;
     for (name, text) in files {
         file = name;
         verifier.file(text, &mut line).map_err(|problem| VerifyError {
@@ -112,6 +113,7 @@ pub fn verify<R: BufRead>(
             problem,
         })?;
     }
+
     let problem = match verifier.anchor {
         Some(hash) => Problem::AnchorMissing(hash),
         None if verifier.report.lines == 0 => Problem::Empty,
@@ -139,6 +141,7 @@ impl Verifier {
         if self.report.unfinished_bytes > 0 {
             return Err(Problem::NotContinued);
         }
+
         loop {
             bytes.clear();
             (&mut text).take(LINE_BYTES_MAX).read_until(b'\n', &mut bytes)?;
@@ -160,13 +163,17 @@ impl Verifier {
             }
             *number += 1;
         }
+
         if !self.torn.is_empty() || bytes.len() as u64 == LINE_BYTES_MAX {
-            *number = if self.torn.is_empty() { *number } else { self.torn_at };
+            if !self.torn.is_empty() {
+                *number = self.torn_at;
+            }
             return Err(Problem::Malformed);
         }
         if !bytes.is_empty() && !self.report.last.is_next_line_cut(&bytes) {
             return Err(Problem::NotCut);
         }
+
         self.report.unfinished_bytes = bytes.len() as u64;
         self.is_first_file = false;
         Ok(())
@@ -176,6 +183,7 @@ impl Verifier {
         if *number == 1 {
             self.first_line(line)?;
         }
+
         let last = self.report.last;
         if !self.torn.is_empty() {
             if !last.is_followed_by(line) || !is_recovery_of(line, &self.torn) {
@@ -185,14 +193,17 @@ impl Verifier {
             self.torn.clear();
             self.report.torn_lines += 1;
         }
+
         if !last.is_followed_by(line) {
-            let (found, expected) = (line.chain.seq, last.seq.saturating_add(1));
+            let found = line.chain.seq;
+            let expected = last.seq.saturating_add(1);
             return Err(match found.cmp(&expected) {
                 Ordering::Less => Problem::OutOfOrder { found, expected },
                 Ordering::Equal => Problem::Changed,
                 Ordering::Greater => Problem::Missing(found - expected),
             });
         }
+
         self.report.last = line.chain;
         self.report.lines += 1;
         self.anchor = self.anchor.filter(|anchor| *anchor != line.chain.hash);

@@ -14,7 +14,8 @@ pub(super) fn parse(text: &str, methods: &[&str]) -> Result<Vec<Rule>, String> {
     })
 }
 
-/// Describes the first remains of copying the text from elsewhere. The parser notices them late, and cannot name them.
+/// Describes the first artifact of copying the text from elsewhere. The parser notices such artifacts late, and cannot name
+/// them.
 fn foreign_syntax(text: &str) -> Option<String> {
     text.lines().map(str::trim_ascii).zip(1..).find_map(|(line, number)| {
         let found = match line.get(..2) {
@@ -29,7 +30,7 @@ fn foreign_syntax(text: &str) -> Option<String> {
 /// Describes the first character that is invisible, or only looks like a space.
 fn invisible_character(text: &str) -> Option<String> {
     let is_invisible = |c: &char| {
-        c.is_whitespace() && !c.is_ascii() || matches!(c, '\u{ad}' | '\u{200b}' | '\u{2060}' | '\u{feff}')
+        (c.is_whitespace() && !c.is_ascii()) || matches!(c, '\u{ad}' | '\u{200b}' | '\u{2060}' | '\u{feff}')
     };
     let found = text.chars().find(is_invisible)?;
     Some(format!(
@@ -205,7 +206,7 @@ fn mistake(name: &str, Scalar { text, is_plain, tag }: &Scalar) -> Option<String
         return Some(format!("it {found}"));
     } else if text.starts_with(['“', '„', '”', '‘', '‚', '’', '«', '`']) {
         "use straight quotes"
-    } else if text.contains([';', '，', '、']) || name == "keys" && text.contains(' ') {
+    } else if text.contains([';', '，', '、']) || (name == "keys" && text.contains(' ')) {
         "separate texts by commas"
     } else if name == "keys" && text.contains('*') {
         "keys are prefixes, not patterns; remove the `*`"
