@@ -16,7 +16,7 @@ pub struct Demand {
 pub struct Limits {
     /// Requests enter while less than this cost is in progress.
     pub window: u64,
-    /// Further room for requests that overtake the whole queue, and are thus below their share.
+    /// Further room for requests that overtake the whole queue, which shows that their flow is below its share.
     pub reserve: u64,
     /// Memory of the requests that wait.
     pub queue_bytes: u64,
@@ -43,7 +43,9 @@ impl<T> Gate<T> {
     #[inline]
     pub fn try_enter(&mut self, cost: u64) -> bool {
         let enters = self.used < self.limits.window && self.queue.is_empty();
-        self.used += if enters { cost } else { 0 };
+        if enters {
+            self.used += cost;
+        }
         enters
     }
 
@@ -52,6 +54,7 @@ impl<T> Gate<T> {
         if self.try_enter(demand.cost) {
             return true;
         }
+
         self.arrivals += 1;
         let number = self.arrivals;
         let may_overtake = !self.queue.is_empty() && self.used < self.limits.window + self.limits.reserve;
@@ -61,7 +64,10 @@ impl<T> Gate<T> {
             self.used += demand.cost;
             return true;
         }
-        while self.queue.bytes > self.limits.queue_bytes && self.queue.shed().is_some() {}
+
+        while self.queue.bytes > self.limits.queue_bytes {
+            let Some(_dropped) = self.queue.shed() else { break };
+        }
         false
     }
 
@@ -73,7 +79,10 @@ impl<T> Gate<T> {
             && self.used < self.limits.window
             && let Some(Waiting { demand, item, .. }) = self.queue.pop()
         {
-            self.used += if admit(item) { demand.cost } else { 0 };
+            let is_admitted = admit(item);
+            if is_admitted {
+                self.used += demand.cost;
+            }
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Who causes load, and whose turn it is under overload (docs/decisions/0046). No I/O, clock or randomness.
+//! Finds who causes load, and who is served next under overload (docs/decisions/0046). No I/O, clock or randomness.
 //!
 //! [`Table`] counts the heaviest clients, prefixes or methods for a [`Report`]. A [`Gate`] limits the work in progress,
 //! and shares it fairly between [`Flow`]s. [`Window`] finds that limit for writes. [`health`] has the other report

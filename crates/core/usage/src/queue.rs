@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::Demand;
 
-/// Number of children above their share among which the largest loses a request.
+/// Number of children above their share that are compared when a request must be dropped. The largest loses one.
 const CANDIDATES: usize = 8;
 
 /// Identifies who waits, by hashes.
@@ -43,7 +43,8 @@ pub(crate) struct Queue<T> {
 
 impl<T> Queue<T> {
     pub fn new() -> Queue<T> {
-        let (children, turns) = (BTreeMap::new(), BTreeMap::new());
+        let children = BTreeMap::new();
+        let turns = BTreeMap::new();
         Queue { bytes: 0, requests: VecDeque::new(), children, turns, time: 0, victim: 0 }
     }
 
@@ -54,7 +55,10 @@ impl<T> Queue<T> {
 
     pub fn push(&mut self, path: &[u64], waiting: Waiting<T>) {
         self.bytes += waiting.demand.bytes;
-        let [id, rest @ ..] = path else { return self.requests.push_back(waiting) };
+        let [id, rest @ ..] = path else {
+            self.requests.push_back(waiting);
+            return;
+        };
         let (_, child) = self.children.entry(*id).or_insert_with(|| {
             let turn = (self.time + waiting.demand.cost, waiting.number);
             self.turns.insert(turn, *id);
@@ -87,6 +91,7 @@ impl<T> Queue<T> {
                 waiting
             }
         };
+
         self.bytes -= waiting.demand.bytes;
         Some(waiting)
     }
@@ -109,6 +114,7 @@ impl<T> Queue<T> {
             }
             waiting
         };
+
         self.bytes -= waiting.demand.bytes;
         Some(waiting)
     }

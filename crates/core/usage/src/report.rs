@@ -93,18 +93,26 @@ impl Counts {
 
     /// Returns a rough measure of the work, in sent bytes. Received bytes weigh more, because they are stored.
     pub fn weight(&self) -> u64 {
-        (self.requests + self.errors) * 4096
-            + self.received_bytes * 4
+        const REQUEST_WEIGHT: u64 = 4096;
+        const RECEIVED_BYTE_WEIGHT: u64 = 4;
+        const KEY_WEIGHT: u64 = 128;
+        const EVENT_WEIGHT: u64 = 512;
+
+        (self.requests + self.errors) * REQUEST_WEIGHT
+            + self.received_bytes * RECEIVED_BYTE_WEIGHT
             + self.sent_bytes
-            + self.keys * 128
-            + self.events * 512
+            + self.keys * KEY_WEIGHT
+            + self.events * EVENT_WEIGHT
     }
 }
 
 /// Adds up the rows with the same name, and returns the heaviest first.
 pub fn merge(rows: impl IntoIterator<Item = Row>) -> Vec<Row> {
     let mut sums = BTreeMap::<Name, Counts>::new();
-    rows.into_iter().for_each(|row| sums.entry(row.name).or_default().add(&row.counts));
+    for row in rows {
+        sums.entry(row.name).or_default().add(&row.counts);
+    }
+
     let mut rows: Vec<Row> = sums.into_iter().map(|(name, counts)| Row { name, counts }).collect();
     rows.sort_by_key(|row| Reverse(row.counts.weight()));
     rows

@@ -57,7 +57,9 @@ impl Table {
     pub fn rows(&self) -> impl Iterator<Item = Row> {
         self.sets.iter().flatten().map(|entry| {
             let mut counts = Counts::default();
-            entry.periods.iter().for_each(|period| counts.add(period));
+            for period in &entry.periods {
+                counts.add(period);
+            }
             Row { name: entry.name.clone(), counts }
         })
     }

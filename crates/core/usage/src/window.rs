@@ -12,7 +12,7 @@ use std::time::Duration;
 /// The base latency is measured again after this time, but not before [`BASE_ROUNDS`] times that latency.
 const BASE_AGE: Duration = Duration::from_secs(3);
 const BASE_ROUNDS: u32 = 40;
-/// A latency that nobody minds.
+/// A latency up to this value is acceptable, however low the base latency is.
 const HARMLESS: Duration = Duration::from_millis(10);
 const SHARED_BYTES_MIN: u64 = 256 << 10;
 
@@ -45,11 +45,10 @@ impl Window {
     pub const BYTES_MIN: u64 = 2 << 20;
 
     pub fn new(bytes_max: u64) -> Window {
-        let (bytes, base) = (Window::BYTES_MIN, Duration::MAX);
         Window {
-            bytes,
-            bytes_max: bytes_max.max(bytes),
-            base,
+            bytes: Window::BYTES_MIN,
+            bytes_max: bytes_max.max(Window::BYTES_MIN),
+            base: Duration::MAX,
             base_since: Duration::ZERO,
             round: Round::default(),
             is_shared: false,
@@ -72,21 +71,23 @@ impl Window {
             round.writes += 1;
             round.latency_sum += end.saturating_sub(start);
         }
+
         if round.bytes >= self.bytes {
             let latency = round.latency_sum / round.writes;
             self.round = Round { start: end, ..Round::default() };
             let next = self.next(latency, end, is_behind);
-            self.bytes =
-                next.clamp(if self.is_shared { SHARED_BYTES_MIN } else { Window::BYTES_MIN }, self.bytes_max);
+            let bytes_min = if self.is_shared { SHARED_BYTES_MIN } else { Window::BYTES_MIN };
+            self.bytes = next.clamp(bytes_min, self.bytes_max);
         }
         self.bytes
     }
 
+    /// Returns the window for the next round, given the mean latency of the last one.
     fn next(&mut self, latency: Duration, now: Duration, is_behind: bool) -> u64 {
         if self.is_draining {
             self.is_draining = latency < self.base * 5 / 6;
             self.base = latency;
-            return if self.is_draining { self.bytes / 3 * 2 } else { self.bytes / 2 * 3 };
+            return if self.is_draining { self.shrunk() } else { self.grown() };
         }
 
         self.base = self.base.min(latency);
@@ -101,10 +102,18 @@ impl Window {
             self.base_since = now;
             rate_times_base as u64
         } else if is_behind || latency > HARMLESS.max(self.base * 2) {
-            self.bytes / 3 * 2
+            self.shrunk()
         } else {
-            self.bytes / 2 * 3
+            self.grown()
         }
+    }
+
+    fn shrunk(&self) -> u64 {
+        self.bytes / 3 * 2
+    }
+
+    fn grown(&self) -> u64 {
+        self.bytes / 2 * 3
     }
 }
 
