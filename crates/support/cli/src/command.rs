@@ -5,6 +5,9 @@ use bytes::Bytes;
 use crate::flag::{Flag, Flags, HELP, Invalid, Kind};
 use crate::{completion, help};
 
+/// Maximum edit distance between an unknown word and a command that is suggested for it.
+const SUGGESTION_DISTANCE_MAX: usize = 2;
+
 /// A command or a group of commands. `R` is the type of the functions that execute the commands.
 pub struct Command<R: 'static> {
     /// Name, followed by the arguments as shown in the usage line.
@@ -141,7 +144,6 @@ fn child<R>(parent: &'static Command<R>, word: &str) -> Option<&'static Command<
 
 fn unknown_command_error<R>(path: &[&'static Command<R>], word: &str) -> UsageError {
     let tool = full_name(path);
-    let mut text = String::new();
     let lower = word.to_lowercase();
     let suggestions: Vec<_> = path[path.len() - 1]
         .subcommands
@@ -149,13 +151,19 @@ fn unknown_command_error<R>(path: &[&'static Command<R>], word: &str) -> UsageEr
         .filter(|command| !command.hidden)
         .map(|command| command.name())
         .filter(|name| {
-            *name != "help" && (strsim::levenshtein(name, &lower) <= 2 || name.starts_with(&lower))
+            *name != "help"
+                && (strsim::levenshtein(name, &lower) <= SUGGESTION_DISTANCE_MAX || name.starts_with(&lower))
         })
         .collect();
+
+    let mut text = String::new();
     if !suggestions.is_empty() {
         text += "\n\nDid you mean this?\n";
-        suggestions.iter().for_each(|name| text += &format!("\t{name}\n"));
+        for name in &suggestions {
+            text += &format!("\t{name}\n");
+        }
     }
+
     let hint = format!("Run '{tool} --help' for usage.");
     UsageError { invalid: Invalid::UnknownCommand { word: word.into(), tool, suggestions: text }, hint }
 }
@@ -191,10 +199,12 @@ pub fn parse<R: Copy>(root: &'static Command<R>, args: &[Bytes]) -> Result<Parse
     {
         return Ok(Parsed::Words(completion::word_list(root, words, at == 0)));
     }
+
     let (path, rest) = find(root, args)?;
     let usage_error = |invalid| UsageError { invalid, hint: help::usage(&path) };
     let mut flags = Flags::new(flags_of(&path));
     let rest = flags.parse(&rest).map_err(usage_error)?;
+
     let command = path[path.len() - 1];
     match (command.run, rest.first()) {
         _ if flags.is_on("help") => Ok(Parsed::Help(path)),

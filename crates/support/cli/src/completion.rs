@@ -8,6 +8,9 @@ use crate::flag::{Flag, HELP, Kind};
 
 /// The hidden commands. Scripts that were printed by etcd's tools call them after each press of the tab key.
 pub const WORD_COMMANDS: [&str; 2] = ["__complete", "__completeNoDesc"];
+/// The directives of cobra that end a list: the default, and the one that turns off the completion of file names.
+const DIRECTIVE_DEFAULT: u8 = 0;
+const DIRECTIVE_NO_FILES: u8 = 4;
 
 /// Words that a shell may suggest, with their descriptions.
 struct Suggestions {
@@ -20,6 +23,7 @@ struct Suggestions {
 pub fn word_list<R>(root: &'static Command<R>, words: &[Bytes], with_descriptions: bool) -> String {
     let found = words.split_last().and_then(|(last, before)| complete(root, before, last));
     let found = found.unwrap_or(Suggestions { words: Vec::new(), suggests_files: true });
+
     let mut list = String::new();
     for (word, description) in &found.words {
         list += word;
@@ -28,16 +32,19 @@ pub fn word_list<R>(root: &'static Command<R>, words: &[Bytes], with_description
         }
         list.push('\n');
     }
-    list + &format!(":{}\n", if found.suggests_files { 0 } else { 4 })
+    let directive = if found.suggests_files { DIRECTIVE_DEFAULT } else { DIRECTIVE_NO_FILES };
+    list + &format!(":{directive}\n")
 }
 
 /// Returns the words that start with `last` and may follow `before`. Returns `None` if the words before are invalid.
 fn complete<R>(root: &'static Command<R>, before: &[Bytes], last: &[u8]) -> Option<Suggestions> {
     let (path, args) = find(root, before).ok()?;
-    let (command, known) = (path[path.len() - 1], flags_of(&path));
+    let command = path[path.len() - 1];
+    let known = flags_of(&path);
     if path.len() == 2 && command.name() == "help" {
         return complete(root, &args, last);
     }
+
     let last = String::from_utf8_lossy(last);
     let is_flag = last.starts_with('-') && !args.iter().any(|arg| arg == "--");
     let (flag, start) = match last.split_once('=') {
@@ -47,6 +54,7 @@ fn complete<R>(root: &'static Command<R>, before: &[Bytes], last: &[u8]) -> Opti
             (flag.filter(|flag| flag.kind != Kind::Bool), &*last)
         }
     };
+
     let values = |values: &[&str]| values.iter().map(|value| ((*value).to_owned(), "")).collect();
     let mut words: Vec<(String, &str)> = if let Some(flag) = flag {
         values(flag.values)
@@ -62,6 +70,7 @@ fn complete<R>(root: &'static Command<R>, before: &[Bytes], last: &[u8]) -> Opti
         let visible = command.subcommands.iter().filter(|subcommand| !subcommand.hidden);
         visible.map(|subcommand| (subcommand.name().to_owned(), subcommand.about)).collect()
     };
+
     let suggests_files = flag.is_some() || words.is_empty();
     words.retain(|(word, _)| word.starts_with(start));
     Some(Suggestions { words, suggests_files })

@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 use rustix::io::Errno;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// On macOS the hard limit is usually infinite, which it does not accept as a soft limit. It accepts this number.
+/// On macOS the hard limit is usually infinite, which is refused as a soft limit. This number is accepted.
 const MACOS_OPEN_MAX: u64 = 10_240;
 
 static INHERITED: OnceLock<Rlimit> = OnceLock::new();

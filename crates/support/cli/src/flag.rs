@@ -135,6 +135,7 @@ impl Flags {
             Kind::Duration => golang::parse_duration(text).map(drop)?,
             Kind::Text | Kind::List => {}
         }
+
         match self.set.get_mut(flag.name) {
             Some(before) if flag.kind == Kind::List => {
                 before.push(',');
@@ -201,6 +202,7 @@ impl Flags {
             None => (long, None),
         };
         let flag = self.by_name(name).ok_or_else(|| Invalid::UnknownFlag(name.into()))?;
+
         let text = match given {
             Some(text) => text,
             None if flag.kind == Kind::Bool => "true",
@@ -224,6 +226,7 @@ impl Flags {
                 rest = after;
                 continue;
             }
+
             let text = match after {
                 "" => {
                     let next = args.next();

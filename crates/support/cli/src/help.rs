@@ -5,6 +5,9 @@ use bytes::Bytes;
 use crate::command::{Command, find, full_name};
 use crate::flag::{Flag, HELP, Kind};
 
+/// Minimum width of the column with the names of subcommands, as in cobra.
+const NAME_WIDTH_MIN: usize = 11;
+
 /// Executes the command `help`: prints the page of the command that `args` name.
 pub fn show<R>(root: &'static Command<R>, args: &[Bytes], page: fn(&[&'static Command<R>]) -> String) {
     match find(root, args) {
@@ -21,14 +24,17 @@ pub fn show<R>(root: &'static Command<R>, args: &[Bytes], page: fn(&[&'static Co
 pub fn usage<R>(path: &[&'static Command<R>]) -> String {
     let command = path[path.len() - 1];
     let mut text = "Usage:\n".to_owned();
+
     if command.run.is_some() {
         let line = format!("{} {}", full_name(&path[..path.len() - 1]), command.usage);
         text += &format!("  {} [flags]\n", line.trim());
     }
+
     if !command.subcommands.is_empty() {
         text += &format!("  {} [command]\n", full_name(path));
         push_subcommands(command, &mut text);
     }
+
     if path.len() > 1 || !command.shared.is_empty() {
         text +=
             &format!("\nFlags:\n{}", flag_list(command.flags.iter().chain(command.shared).chain([&HELP])));
@@ -37,6 +43,7 @@ pub fn usage<R>(path: &[&'static Command<R>]) -> String {
             text += &format!("\nGlobal Flags:\n{}", flag_list(global.into_iter()));
         }
     }
+
     if !command.subcommands.is_empty() {
         text += &format!(
             "\nUse \"{} [command] --help\" for more information about a command.\n",
@@ -49,8 +56,10 @@ pub fn usage<R>(path: &[&'static Command<R>]) -> String {
 fn push_subcommands<R>(command: &Command<R>, text: &mut String) {
     let mut visible: Vec<_> = command.subcommands.iter().filter(|subcommand| !subcommand.hidden).collect();
     visible.sort_by_key(|subcommand| subcommand.name());
-    let width = visible.iter().map(|subcommand| subcommand.name().len()).max().unwrap_or(0).max(11);
+    let width =
+        visible.iter().map(|subcommand| subcommand.name().len()).max().unwrap_or(0).max(NAME_WIDTH_MIN);
     let line = |subcommand: &&&Command<R>| format!("  {:width$} {}\n", subcommand.name(), subcommand.about);
+
     if command.headings.is_empty() {
         *text += "\nAvailable Commands:\n";
         text.extend(visible.iter().map(line));
@@ -67,6 +76,7 @@ pub fn flag_list<'a>(flags: impl Iterator<Item = &'a Flag>) -> String {
     flags.sort_by_key(|flag| flag.name);
     let names: Vec<String> = flags.iter().map(|flag| flag_name(flag)).collect();
     let width = names.iter().map(String::len).max().unwrap_or(0);
+
     let mut text = String::new();
     for (flag, name) in flags.iter().zip(&names) {
         let default = match (flag.kind, flag.default) {

@@ -3,7 +3,7 @@
 //!
 //! A tool defines its commands as a static tree of [`Command`] and passes its arguments to [`parse`].
 
-// First, because the other modules use its macros instead of those of std.
+// This module comes first, because the others use its macros instead of those of std.
 #[macro_use]
 pub mod output;
 
