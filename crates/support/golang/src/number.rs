@@ -5,6 +5,17 @@ use std::time::Duration;
 
 use crate::quote;
 
+/// Further digits of a fraction are less than a nanosecond, even if the unit is a week.
+const FRACTION_DIGITS_MAX: u32 = 18;
+
+/// The units that a duration may have.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Units {
+    /// Go's units.
+    UpToHours,
+    UpToWeeks,
+}
+
 /// The reason why a text is not a number. Displayed like the errors of Go's package `strconv`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NumberError {
@@ -73,6 +84,7 @@ pub fn parse_uint(text: &str, base: u32) -> Result<u64, NumberError> {
         (0, _) => (&lower[..], 10),
         (base, _) => (&lower[..], base),
     };
+
     let has_prefix = digits.len() < lower.len();
     let has_misplaced_underscore =
         digits.ends_with('_') || digits.contains("__") || (!has_prefix && digits.starts_with('_'));
@@ -88,7 +100,7 @@ pub fn parse_uint(text: &str, base: u32) -> Result<u64, NumberError> {
 /// # Errors
 /// Go's text for a malformed duration.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    parse_units(text, false)
+    parse_units(text, Units::UpToHours)
 }
 
 /// Like [`parse_duration`], with the further units `d` for 24 hours and `w` for seven days.
@@ -96,10 +108,10 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
 /// # Errors
 /// As [`parse_duration`].
 pub fn parse_long_duration(text: &str) -> Result<Duration, String> {
-    parse_units(text, true)
+    parse_units(text, Units::UpToWeeks)
 }
 
-fn parse_units(text: &str, has_days: bool) -> Result<Duration, String> {
+fn parse_units(text: &str, units: Units) -> Result<Duration, String> {
     let invalid = || format!("time: invalid duration {}", quote(text));
     let mut rest = text.strip_prefix(['+', '-']).unwrap_or(text);
     if rest == "0" {
@@ -108,6 +120,7 @@ fn parse_units(text: &str, has_days: bool) -> Result<Duration, String> {
     if rest.is_empty() {
         return Err(invalid());
     }
+
     let mut total_ns: u128 = 0;
     while !rest.is_empty() {
         let is_unit = |c: char| !c.is_ascii_digit() && c != '.';
@@ -117,6 +130,7 @@ fn parse_units(text: &str, has_days: bool) -> Result<Duration, String> {
         if (whole.is_empty() && fraction.is_empty()) || fraction.contains('.') {
             return Err(invalid());
         }
+
         let unit_ns: u128 = match unit {
             "" => return Err(format!("time: missing unit in duration {}", quote(text))),
             "ns" => 1,
@@ -125,18 +139,19 @@ fn parse_units(text: &str, has_days: bool) -> Result<Duration, String> {
             "s" => 1_000_000_000,
             "m" => 60_000_000_000,
             "h" => 3_600_000_000_000,
-            "d" if has_days => 86_400_000_000_000,
-            "w" if has_days => 604_800_000_000_000,
+            "d" if units == Units::UpToWeeks => 86_400_000_000_000,
+            "w" if units == Units::UpToWeeks => 604_800_000_000_000,
             _ => return Err(format!("time: unknown unit {} in duration {}", quote(unit), quote(text))),
         };
+
         let digits = |digits: &str| if digits.is_empty() { Ok(0) } else { digits.parse::<u64>() };
         total_ns += u128::from(digits(whole).map_err(|_| invalid())?) * unit_ns;
-        // Further digits are less than a nanosecond, even if the unit is a week.
-        let fraction = &fraction[..fraction.len().min(18)];
-        let places = u32::try_from(fraction.len()).unwrap_or(18);
+        let fraction = &fraction[..fraction.len().min(FRACTION_DIGITS_MAX as usize)];
+        let places = u32::try_from(fraction.len()).unwrap_or(FRACTION_DIGITS_MAX);
         total_ns += u128::from(digits(fraction).map_err(|_| invalid())?) * unit_ns / 10u128.pow(places);
         rest = after;
     }
+
     match i64::try_from(total_ns) {
         Ok(_) if text.starts_with('-') => Ok(Duration::ZERO),
         Ok(ns) => Ok(Duration::from_nanos(ns.unsigned_abs())),

@@ -47,6 +47,7 @@ fn unescape(chars: &mut std::str::Chars<'_>, bytes: &mut Vec<u8>) -> Option<()> 
         let is_valid = digits.len() == wanted && digits.chars().all(|digit| digit.is_digit(radix));
         if is_valid { u32::from_str_radix(&digits, radix).ok() } else { None }
     };
+
     let letter = chars.next()?;
     let byte = match letter {
         'a' => 7,
@@ -119,19 +120,23 @@ pub fn size(bytes: u64) -> String {
     if bytes < 10 {
         return format!("{bytes} B");
     }
+
     let mut unit = 0;
     let mut scale = 1u64;
     while unit < UNITS.len() - 1 && bytes / scale >= 1000 {
         scale *= 1000;
         unit += 1;
     }
+
     // Round half up to one decimal, then half to even, like `go-humanize`, which etcd uses.
     let tenths = (u128::from(bytes) * 10 + u128::from(scale) / 2) / u128::from(scale);
     if tenths < 100 {
         format!("{}.{} {}", tenths / 10, tenths % 10, UNITS[unit])
     } else {
-        let (whole, rest) = (tenths / 10, tenths % 10);
-        format!("{} {}", whole + u128::from(rest > 5 || (rest == 5 && whole % 2 == 1)), UNITS[unit])
+        let whole = tenths / 10;
+        let rest = tenths % 10;
+        let rounds_up = rest > 5 || (rest == 5 && whole % 2 == 1);
+        format!("{} {}", whole + u128::from(rounds_up), UNITS[unit])
     }
 }
 
@@ -157,6 +162,7 @@ pub fn float(value: f64) -> String {
     if value.is_infinite() {
         return if value > 0.0 { "+Inf".into() } else { "-Inf".into() };
     }
+
     let scientific = format!("{value:e}");
     let (digits, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
     match exponent.parse::<i32>().unwrap_or(0) {
@@ -174,6 +180,7 @@ pub fn escape_json(json: String) -> String {
     if !json.contains(ESCAPED) {
         return json;
     }
+
     let mut out = String::with_capacity(json.len() + 16);
     for c in json.chars() {
         if ESCAPED.contains(&c) {

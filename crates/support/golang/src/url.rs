@@ -51,6 +51,7 @@ impl Url {
         let (before_fragment, _) = text.split_once('#').unwrap_or((text, ""));
         let (scheme, host, path) =
             split(before_fragment).map_err(|reason| format!("parse {}: {reason}", quote(before_fragment)))?;
+
         let scheme = match scheme.to_ascii_lowercase().as_str() {
             "http" => Scheme::Http,
             "https" => Scheme::Https,
@@ -58,6 +59,7 @@ impl Url {
             "unixs" => return Ok(Url { scheme: Scheme::Unixs, host: format!("{host}{path}") }),
             _ => return Err(format!("URL scheme must be http, https, unix, or unixs: {text}")),
         };
+
         if split_host_port(host).is_none() {
             return Err(format!("URL address does not have the form \"host:port\": {text}"));
         }
@@ -111,6 +113,7 @@ fn split(text: &str) -> Result<(&str, &str, &str), String> {
     if text.bytes().any(|byte| byte < 0x20 || byte == 0x7f) {
         return Err("net/url: invalid control character in URL".into());
     }
+
     let (scheme, rest) = match text.find(|c: char| !c.is_ascii_alphanumeric() && !"+-.".contains(c)) {
         Some(0) if text.starts_with(':') => return Err("missing protocol scheme".into()),
         Some(at) if text[at..].starts_with(':') && text.starts_with(|c: char| c.is_ascii_alphabetic()) => {
@@ -118,6 +121,7 @@ fn split(text: &str) -> Result<(&str, &str, &str), String> {
         }
         _ => ("", text),
     };
+
     let (rest, _) = rest.split_once('?').unwrap_or((rest, ""));
     if !rest.starts_with('/') {
         let segment = rest.split('/').next().unwrap_or_default();
@@ -127,18 +131,20 @@ fn split(text: &str) -> Result<(&str, &str, &str), String> {
             false => Ok((scheme, "", "")),
         };
     }
+
     let Some(authority) = rest.strip_prefix("//") else {
-        check_escapes(rest, false)?;
+        check_escapes(rest, Component::Other)?;
         return Ok((scheme, "", rest));
     };
+
     let (authority, path) = authority.split_at(authority.find('/').unwrap_or(authority.len()));
     let (user, host) = authority.rsplit_once('@').unwrap_or(("", authority));
     check_host(scheme, host)?;
     if user.bytes().any(|byte| !byte.is_ascii_alphanumeric() && !b"-._:~!$&'()*+,;=%@".contains(&byte)) {
         return Err("net/url: invalid userinfo".into());
     }
-    check_escapes(user, false)?;
-    check_escapes(path, false)?;
+    check_escapes(user, Component::Other)?;
+    check_escapes(path, Component::Other)?;
     Ok((scheme, host, path))
 }
 
@@ -148,6 +154,7 @@ fn check_host(scheme: &str, host: &str) -> Result<(), String> {
         None if port.is_empty() => Ok(()),
         _ => Err(format!("invalid port {} after host", quote(port))),
     };
+
     if let Some(at) = host.rfind('[') {
         if at > 0 {
             return Err("invalid IP-literal".into());
@@ -156,23 +163,32 @@ fn check_host(scheme: &str, host: &str) -> Result<(), String> {
         check_port(&host[end + 1..])?;
         let address = &host[1..end];
         let (address, zone) = address.split_once("%25").unwrap_or((address, "none"));
-        check_escapes(address, true)?;
+        check_escapes(address, Component::Host)?;
         return match address.parse::<Ipv6Addr>() {
             Ok(_) if !zone.is_empty() => Ok(()),
             _ if address.parse::<std::net::Ipv4Addr>().is_ok() => Err("invalid IP-literal".into()),
             _ => Err(format!("invalid host: ParseAddr({}): unable to parse IP", quote(address))),
         };
     }
+
     let is_http = matches!(scheme.to_ascii_lowercase().as_str(), "http" | "https");
     if let Some(at) = if is_http { host.find(':') } else { host.rfind(':') } {
         check_port(&host[at..])?;
     }
-    check_escapes(host, true)
+    check_escapes(host, Component::Host)
+}
+
+/// The part of a URL whose escape sequences are checked.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Component {
+    Host,
+    Other,
 }
 
 /// Checks the escape sequences. In a host, they are only allowed for bytes beyond ASCII and for `%`, and some
 /// characters are not allowed at all.
-fn check_escapes(text: &str, is_host: bool) -> Result<(), String> {
+fn check_escapes(text: &str, component: Component) -> Result<(), String> {
+    let is_host = component == Component::Host;
     let mut rest = text;
     while let Some(c) = rest.chars().next() {
         if c == '%' {

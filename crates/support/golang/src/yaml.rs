@@ -113,6 +113,7 @@ fn scalar(text: &str) -> Node {
         _ if text.starts_with('_') => return Node::Text(text.into()),
         _ => {}
     }
+
     let number = text.replace('_', "");
     let (sign, digits) = match number.strip_prefix('-') {
         Some(rest) => (-1, rest),

@@ -129,6 +129,7 @@ impl<'a> Reader<'a> {
         if depth > DEPTH_MAX {
             return Err(self.error("exceeded max depth"));
         }
+
         let (anchor, content) = match event {
             Event::Scalar(text, style, anchor, tag) => {
                 let is_plain = style == ScalarStyle::Plain;
@@ -192,12 +193,18 @@ impl<'a> Reader<'a> {
                 Some(key) => entries.push(Entry { key, line, value }),
             }
         }
+
         let mut keys: HashSet<String> = entries.iter().map(|entry| entry.key.clone()).collect();
         while let Some((more, line)) = merged.pop() {
             match more.content {
                 // The order is reversed, because the last of equal keys is used.
                 Content::Map(more) => {
-                    entries.extend(more.into_iter().rev().filter(|e| keys.insert(e.key.clone())))
+                    for entry in more.into_iter().rev() {
+                        let is_new = keys.insert(entry.key.clone());
+                        if is_new {
+                            entries.push(entry);
+                        }
+                    }
                 }
                 Content::List(all) => merged.extend(all.into_iter().rev().map(|node| (node, line))),
                 _ => {
