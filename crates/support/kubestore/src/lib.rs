@@ -7,7 +7,7 @@ use std::io::Read;
 pub const PREFIXES: [&str; 2] = ["/registry/", "/kubernetes.io/"];
 /// The namespaces that the control plane and the nodes need.
 pub const SYSTEM_NAMESPACES: [&str; 2] = ["kube-system", "kube-node-lease"];
-/// Followed by the format, a CRC-32C of all other bytes, and the body.
+/// The beginning of a compressed value. The format, a CRC-32C of all other bytes, and the body follow it.
 pub const COMPRESSED_PREFIX: &[u8] = b"\0k8s";
 /// The body is the object itself, because compression would not have shrunk it.
 const STORED: u8 = 0;
