@@ -65,7 +65,8 @@ pub fn write(line: &Line) {
 
 /// Logs a failure to rotate, compress or remove a file of a log.
 pub fn report_file_error(message: String, path: &std::path::Path, error: &std::io::Error) {
-    let (path, error) = (path.display().to_string(), error.to_string());
+    let path = path.display().to_string();
+    let error = error.to_string();
     write(&line!(Error, logger: "", message, "path" = path, "error" = error));
 }
 

@@ -127,6 +127,7 @@ impl Line {
         escape(out, &self.caller());
         out.push_str(",\"msg\":");
         escape(out, &self.message);
+
         for (key, value) in &self.fields {
             out.push(',');
             field(out, key, value, ":", ",");
@@ -144,6 +145,7 @@ impl Line {
             let _ = write!(out, "{}\t", self.logger);
         }
         let _ = write!(out, "{}\t{}", self.caller(), without_passwords(&self.message));
+
         for (n, (key, value)) in self.fields.iter().enumerate() {
             out.push_str(if n == 0 { "\t{" } else { ", " });
             field(out, key, value, ": ", ", ");

@@ -46,6 +46,7 @@ impl Options {
                 "--log-rotation-config-json has no effect without --enable-log-rotation");
             return Vec::from_iter(is_set.then_some(line));
         }
+
         let files =
             self.outputs.iter().filter(|name| !matches!(name.as_str(), "default" | "stderr" | "stdout"));
         let never_rotated = files.filter(|name| regular_file(Path::new(name)).is_none()).map(|name| {
@@ -77,13 +78,16 @@ pub fn parse_rotation(json: &str) -> Result<(Settings, Vec<String>), String> {
         };
         format!("improperly formatted log rotation config: {reason}")
     })?;
+
     let fields = match value {
         Value::Object(fields) => fields,
         Value::Null => Default::default(),
         _ => return Err(r#"invalid log rotation config: write an object, such as {"maxsize": 100}"#.into()),
     };
+
     let limits = Rotation { max_size_mb: 0, max_age_days: 0, max_backups: 0 };
-    let (mut settings, mut ignored) = (Settings { limits, compress: false, local_time: false }, Vec::new());
+    let mut settings = Settings { limits, compress: false, local_time: false };
+    let mut ignored = Vec::new();
     for (key, value) in fields.into_iter().filter(|(_, value)| !value.is_null()) {
         let name = key.to_lowercase();
         let size = || value.as_u64().ok_or_else(|| type_error(&name, &value, "int"));

@@ -11,11 +11,12 @@ pub fn without_passwords(text: &str) -> String {
     for part in parts {
         redacted.push_str("://");
         let authority = part.split(['/', ',', '?', '#']).next().unwrap_or_default();
-        match authority.rsplit_once('@').map(|(user, _)| (user.split_once(':'), user.len())) {
-            Some((Some((name, _)), len)) => {
-                redacted.push_str(&format!("{name}:{REMOVED}{}", &part[len..]));
-            }
-            _ => redacted.push_str(part),
+        if let Some((user, _)) = authority.rsplit_once('@')
+            && let Some((name, _)) = user.split_once(':')
+        {
+            redacted.push_str(&format!("{name}:{REMOVED}{}", &part[user.len()..]));
+        } else {
+            redacted.push_str(part);
         }
     }
     redacted

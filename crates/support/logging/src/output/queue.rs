@@ -63,6 +63,7 @@ impl<T> Queue<T> {
                 return false;
             }
         }
+
         state.bytes += bytes;
         state.items.push_back(item);
         drop(state);
@@ -114,11 +115,13 @@ impl<T> Queue<T> {
             }
             self.not_empty.wait(&mut state);
         }
+
         if !self.batch_delay.is_zero() && !state.is_closed {
             drop(state);
             std::thread::sleep(self.batch_delay);
             state = self.state.lock();
         }
+
         state.is_writing = true;
         state.bytes = 0;
         self.is_full.store(false, Ordering::Relaxed);

@@ -12,7 +12,9 @@ use super::backups::Backups;
 use cleaner::Cleaner;
 
 /// Pause before a failed rotation is repeated.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The size limit of a file if [`Rotation::max_size_mb`] is 0.
+const DEFAULT_SIZE_MB: u64 = 100;
 /// Maximum number of symbolic links in a row, as in Linux.
 const LINKS_MAX: usize = 40;
 
@@ -81,14 +83,16 @@ impl RotatingFile {
             let backups = Backups::new(&path, settings.local_time);
             Box::new((path, backups))
         });
-        let (settings, cleaner) = (settings.clone(), Cleaner::idle());
+        let settings = settings.clone();
+        let cleaner = Cleaner::idle();
         Ok(RotatingFile { file, written, place, settings, access, failed_at: None, cleaner, name, report })
     }
 
     /// Starts to remove and compress rotated files according to the settings.
     pub fn start_cleaner(&mut self) -> io::Result<()> {
         let Some(backups) = self.backups().cloned() else { return Ok(()) };
-        let (name, report) = (self.name, self.report);
+        let name = self.name;
+        let report = self.report;
         self.cleaner = Cleaner::start(backups, self.settings.clone(), move |path, error| {
             report(format!("failed to remove or compress a rotated file of the {name}"), path, error);
         })?;
@@ -112,12 +116,15 @@ impl RotatingFile {
     /// Whether the file must be rotated before `len` more bytes are written. After a failed rotation, the file grows
     /// beyond the limit until the next attempt is due.
     pub fn is_full(&self, len: usize) -> bool {
-        let limit_mb =
-            if self.settings.limits.max_size_mb == 0 { 100 } else { self.settings.limits.max_size_mb };
+        let limit_mb = if self.settings.limits.max_size_mb == 0 {
+            DEFAULT_SIZE_MB
+        } else {
+            self.settings.limits.max_size_mb
+        };
         self.written > 0
             && self.written + len as u64 > limit_mb.saturating_mul(1024 * 1024)
             && self.place.is_some()
-            && self.failed_at.is_none_or(|failed_at| failed_at.elapsed() >= RETRY)
+            && self.failed_at.is_none_or(|failed_at| failed_at.elapsed() >= RETRY_PAUSE)
     }
 
     /// Returns the current file.
@@ -136,12 +143,15 @@ impl RotatingFile {
         let (path, backups) = self.place.as_deref()?;
         match replace(path, &backups.unused_path(now), self.access) {
             Ok(file) => {
-                (self.written, self.failed_at) = (0, None);
+                self.written = 0;
+                self.failed_at = None;
                 self.cleaner.wake();
                 Some(std::mem::replace(&mut self.file, file))
             }
             Err(error) => {
-                if self.failed_at.replace(Instant::now()).is_none() {
+                let is_first_failure = self.failed_at.is_none();
+                self.failed_at = Some(Instant::now());
+                if is_first_failure {
                     let message =
                         format!("failed to rotate the {}; continuing with the current file", self.name);
                     (self.report)(message, path, &error);
@@ -328,10 +338,10 @@ mod tests {
         let start = Instant::now();
         assert!(file.rotate(UNIX_EPOCH).is_none() && file.rotate(UNIX_EPOCH).is_none());
         assert_eq!(REPORTS.load(Ordering::Relaxed), 1);
-        assert!(!file.is_full(1) || start.elapsed() >= RETRY);
+        assert!(!file.is_full(1) || start.elapsed() >= RETRY_PAUSE);
 
         fs::create_dir(&logs).unwrap();
-        file.failed_at = file.failed_at.and_then(|failed_at| failed_at.checked_sub(RETRY));
+        file.failed_at = file.failed_at.and_then(|failed_at| failed_at.checked_sub(RETRY_PAUSE));
         file.file_for_write(5, UNIX_EPOCH).write_all(b"line\n").unwrap();
         assert_eq!(fs::read_to_string(logs.join("audit.log")).unwrap(), "line\n");
     }

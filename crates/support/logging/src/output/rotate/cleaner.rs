@@ -14,6 +14,7 @@ use crate::output::backups::{Backups, compressed_path};
 
 /// Longest pause of the thread. It limits the delay after a failure, or after the clock was set.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
+const DAY_S: u64 = 86_400;
 
 /// The handle of the thread. Dropping it waits until all requested work is done.
 pub(super) struct Cleaner(Option<(SyncSender<()>, JoinHandle<()>)>);
@@ -29,6 +30,7 @@ impl Cleaner {
         if settings.limits.max_age_days == 0 && settings.limits.max_backups == 0 && !settings.compress {
             return Ok(Cleaner::idle());
         }
+
         let (sender, requests) = mpsc::sync_channel(1);
         let run = move || {
             let mut has_failed = false;
@@ -87,10 +89,14 @@ fn clean(backups: &Backups, settings: &Settings, now: SystemTime) -> Pass {
         }
         _ => {}
     };
-    let mut files = Vec::new();
-    note(backups.dir(), backups.list().map(|listed| files = listed));
+
+    let files = backups.list().unwrap_or_else(|error| {
+        note(backups.dir(), Err(error));
+        Vec::new()
+    });
+
     let no_limit_if_zero = |limit| if limit == 0 { u64::MAX } else { limit };
-    let age_max = Duration::from_secs(no_limit_if_zero(settings.limits.max_age_days).saturating_mul(86_400));
+    let age_max = Duration::from_secs(no_limit_if_zero(settings.limits.max_age_days).saturating_mul(DAY_S));
     let mut to_compress = Vec::new();
     // A file and its compressed copy count as one. Both exist if the compression was interrupted.
     for (newer, copies) in (0..).zip(files.chunk_by(|a, b| a.rotated_at == b.rotated_at)) {
@@ -101,11 +107,16 @@ fn clean(backups: &Backups, settings: &Settings, now: SystemTime) -> Pass {
                 continue;
             }
             pass.pause = pass.pause.min(time_left);
-            to_compress.extend((settings.compress && !file.is_compressed).then_some(&file.path));
+            if settings.compress && !file.is_compressed {
+                to_compress.push(&file.path);
+            }
         }
     }
+
     // Compression comes last, because it needs the space of the removed files.
-    to_compress.into_iter().for_each(|path| note(path, compress(path)));
+    for path in to_compress {
+        note(path, compress(path));
+    }
     pass
 }
 
