@@ -26,9 +26,10 @@ pub(crate) fn refuses(config: &Config, raft: &Raft, message: &Message) -> bool {
 /// them.
 pub(crate) fn mark_receipts(config: &Config, raft: &Raft, messages: &mut [Message]) {
     let is_busy = raft.pending_writes().len() > 0 || raft.unapplied_bytes() > config.backlog_bytes_max;
-    for response in
-        messages.iter_mut().filter(|message| is_busy && message.kind == MessageKind::HeartbeatResp)
-    {
+    if !is_busy {
+        return;
+    }
+    for response in messages.iter_mut().filter(|message| message.kind == MessageKind::HeartbeatResp) {
         response.index = raft.last_index();
         response.log_term = raft.term_at(raft.last_index()).unwrap_or_default();
     }
@@ -36,11 +37,17 @@ pub(crate) fn mark_receipts(config: &Config, raft: &Raft, messages: &mut [Messag
 
 /// Returns the receipt that is due after a new write. [`mark_receipts`] completes it.
 pub(crate) fn due_receipt(raft: &Raft) -> Option<Message> {
-    let (soft, kind) = (raft.soft_state(), MessageKind::HeartbeatResp);
+    let soft = raft.soft_state();
     let is_due = raft.pending_writes().len().is_multiple_of(RECEIPT_WRITES)
         && !soft.leader.is_none()
         && soft.leader != raft.id();
-    is_due.then(|| Message { kind, from: raft.id(), to: soft.leader, term: soft.term, ..Message::default() })
+    is_due.then(|| Message {
+        kind: MessageKind::HeartbeatResp,
+        from: raft.id(),
+        to: soft.leader,
+        term: soft.term,
+        ..Message::default()
+    })
 }
 
 /// Returns whether the log hangs, and the store will soon be unable to run further ahead of it. The rest of each budget
@@ -51,18 +58,24 @@ pub(crate) fn is_nearly_exhausted(
     stalls: &Stalls,
     takes_receipts: bool,
 ) -> bool {
-    let (writes, persisted) = (raft.pending_writes().len(), raft.persisted_index());
+    if stalls.ticks(Stall::Log) < u64::from(config.election_ticks) {
+        return false;
+    }
+
+    let writes = raft.pending_writes().len();
+    let persisted = raft.persisted_index();
     let appends = writes.min((raft.last_index().0 - persisted.0) as usize);
+    let entries_ahead = raft.applied_index().0.saturating_sub(persisted.0) as usize;
+    // A conf change is not applied before it is persisted.
+    let next_entry = raft.committed_after(persisted.max(raft.applied_index())).next();
+    let waits_at_conf_change = next_entry.is_some_and(Entry::changes_members);
+
     let is_near = |used: usize, limit: usize| used > limit / 4 * 3;
-    stalls.ticks(Stall::Log) >= u64::from(config.election_ticks)
-        && (is_near(raft.ahead_bytes(), config.ahead_bytes_max)
-            || is_near(writes, WRITES_MAX)
-            || is_near(raft.applied_index().0.saturating_sub(persisted.0) as usize, config.ahead_entries_max)
-            || (!takes_receipts && is_near(appends, config.inflight_count_max))
-            || raft
-                .committed_after(persisted.max(raft.applied_index()))
-                .next()
-                .is_some_and(Entry::changes_members))
+    is_near(raft.ahead_bytes(), config.ahead_bytes_max)
+        || is_near(writes, WRITES_MAX)
+        || is_near(entries_ahead, config.ahead_entries_max)
+        || (!takes_receipts && is_near(appends, config.inflight_count_max))
+        || waits_at_conf_change
 }
 
 /// Returns whether this member leaves heartbeats unanswered. Each response would make the leader repeat an append, or
@@ -71,6 +84,8 @@ pub(crate) fn is_silent(config: &Config, raft: &Raft, stalls: &Stalls, is_stuck:
     let hangs = |ticks| ticks >= Limits::new(config).election;
     // A leader that has come to need this disk has no quorum, and must notice that.
     let is_stuck = is_stuck || hangs(stalls.quorum.ticks);
-    (hangs(stalls.ticks(Stall::Log)) && raft.committed() > raft.persisted_index() && is_stuck)
-        || (hangs(stalls.apply_halt.ticks) && raft.unapplied_bytes() > config.backlog_bytes_max)
+
+    let log_hangs = hangs(stalls.ticks(Stall::Log)) && raft.committed() > raft.persisted_index();
+    let apply_hangs = hangs(stalls.apply_halt.ticks) && raft.unapplied_bytes() > config.backlog_bytes_max;
+    (log_hangs && is_stuck) || apply_hangs
 }

@@ -67,15 +67,17 @@ impl Sizes {
     /// Looks only at the entries after `oldest`.
     fn last_beyond(&self, bytes: usize, oldest: Index) -> Option<Index> {
         let mut total = 0;
-        let beyond = self.kept.iter().rev().take_while(|(index, _)| *index > oldest).find(|(_, size)| {
+        for (index, size) in self.kept.iter().rev().take_while(|(index, _)| *index > oldest) {
             total += size + ENTRY_BYTES;
-            total > bytes
-        });
-        beyond.map(|(index, _)| *index)
+            if total > bytes {
+                return Some(*index);
+            }
+        }
+        None
     }
 
-    /// Forgets the entries up to `keep_after`, and further applied ones until the rest fits. Returns the last of the
-    /// latter.
+    /// Forgets the entries up to `keep_after`, and further applied ones until the rest fits. Returns the last entry that
+    /// was forgotten only to make room.
     fn trim(&mut self, keep_after: Index, applied: Index, is_full: impl Fn(&Sizes) -> bool) -> Option<Index> {
         let mut last = None;
         while let Some(&(index, bytes)) = self.kept.front()
@@ -132,8 +134,8 @@ impl Compaction {
         self.forced |= self.logged_bytes > self.bounds.snapshot_bytes.min(sizes.bytes_max as u64);
     }
 
-    /// Returns by how many bytes the log may grow until a snapshot is saved. It does not wait for ever, because a snapshot
-    /// may fail. A leader that waits for its backup has no room.
+    /// Returns by how many bytes the log may grow until a snapshot is saved. The log does not wait for ever, because a
+    /// snapshot may fail. A leader that waits for its backup has no room.
     pub(crate) fn room_bytes(&self, raft: &Raft) -> u64 {
         if self.backup_wait_ticks > 0 && raft.soft_state().role == Role::Leader {
             return 0;
@@ -145,7 +147,8 @@ impl Compaction {
         let requested_bytes: u64 = self.unsaved.iter().map(|(_, bytes)| bytes).sum();
         // A follower does not count uncommitted entries, since they may need a further entry to be committed.
         let unapplied_bytes = raft.unapplied_bytes().max(raft.proposed_bytes()) as u64;
-        // It can only drop entries, which costs a round of probes. So its leader should stop first.
+        // A follower can only drop entries, which costs a round of probes. It gets a higher bound, so that its leader
+        // stops first.
         let bound = self.bounds.unsaved_bytes_max;
         let bound =
             if raft.soft_state().role == Role::Leader { bound } else { bound.saturating_add(bound / 2) };
@@ -175,7 +178,8 @@ impl Compaction {
     /// Shortens the log in memory regardless of the snapshots on disk. Followers that are further behind receive entries
     /// from the WAL, or a snapshot of the store.
     pub(crate) fn compact(&mut self, raft: &mut Raft, now: u64) {
-        let (first, applied) = (raft.first_index(), raft.applied_index());
+        let first = raft.first_index();
+        let applied = raft.applied_index();
         let bytes_max = self.held_bytes_max.min(self.sizes.bytes_max);
         if self.sizes.memory_bytes() > bytes_max
             && let Some(oldest) = self.needs(raft).map(|(_, after)| after).min()
@@ -186,6 +190,7 @@ impl Compaction {
                 self.holds.wait_for(peer, after, now);
             }
         }
+
         if !self.holds.is_empty() {
             // Entries are spilled in steps. If some were spilled during each read, a follower would never get from the
             // WAL to the entries in memory.
@@ -198,11 +203,11 @@ impl Compaction {
             }
             return;
         }
+
         let keep_after = self.keep_after(applied, raft);
         let by_size = self.sizes.trim(keep_after, applied, |sizes| sizes.kept_bytes > sizes.bytes_max);
-        if let Some(index) =
-            by_size.or((keep_after.0 >= first.0 + self.compaction_step).then_some(keep_after))
-        {
+        let has_full_step = keep_after.0 >= first.0 + self.compaction_step;
+        if let Some(index) = by_size.or(has_full_step.then_some(keep_after)) {
             self.remove_up_to(raft, index);
         }
     }
@@ -247,9 +252,11 @@ impl Compaction {
 
     /// Returns the followers that can catch up from memory, each with the last entry that it does not need.
     fn needs<'a>(&self, raft: &'a Raft) -> impl Iterator<Item = (MemberId, Index)> + use<'a> {
-        let (first, keeps, margin) = (raft.first_index(), self.keeps_missing_entries, self.catch_up_entries);
-        // One that has not answered this leader, such as its predecessor, is assumed to be at most the catch-up entries
-        // behind the start of the term.
+        let first = raft.first_index();
+        let keeps = self.keeps_missing_entries;
+        let margin = self.catch_up_entries;
+        // A follower that has not answered this leader, such as its predecessor, is assumed to be at most the catch-up
+        // entries behind the start of the term.
         raft.progress().filter(move |_| keeps).filter_map(move |peer| match peer.matched {
             Index(0) => {
                 (peer.next >= first).then(|| (peer.id, Index(peer.next.prev().0.saturating_sub(margin))))

@@ -3,6 +3,9 @@
 
 use raft::{Message, MessageKind, Raft, Term};
 
+/// Number of election timeouts for which a leader must insist on lost entries.
+const LOST_ENTRIES_TIMEOUTS: u32 = 3;
+
 /// What the leader has proved about the log of this member.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Contradiction {
@@ -16,8 +19,9 @@ pub enum Contradiction {
 struct Doubt {
     contradiction: Contradiction,
     term: Term,
-    /// Number of ticks in which the leader has repeated it, and the last of them.
+    /// Number of ticks in which the leader has repeated the contradiction.
     ticks: u32,
+    /// The last of these ticks.
     last_tick: u64,
 }
 
@@ -34,6 +38,7 @@ impl Evidence {
             return true;
         }
         self.0.take_if(|doubt| doubt.term != term);
+
         let contradiction = match kind {
             Heartbeat if commit > raft.last_index() => Contradiction::LostEntries,
             App if raft.contradicts_committed(message) => Contradiction::OtherHistory,
@@ -55,8 +60,12 @@ impl Evidence {
             }
             _ => return self.0.is_none(),
         };
+
         let doubt = self.0.get_or_insert(Doubt { contradiction, term, ticks: 0, last_tick: now });
-        doubt.ticks += u32::from(std::mem::replace(&mut doubt.last_tick, now) < now);
+        if doubt.last_tick < now {
+            doubt.ticks += 1;
+        }
+        doubt.last_tick = now;
         kind == Heartbeat
     }
 
@@ -66,9 +75,10 @@ impl Evidence {
             // A new term of the old cluster would overwrite the restored data.
             Contradiction::LostEntries if raft.is_just_restored() => 0,
             // A leader that needs this member steps down sooner, and its next term brings the entries back.
-            Contradiction::LostEntries => 3 * election_ticks,
+            Contradiction::LostEntries => LOST_ENTRIES_TIMEOUTS * election_ticks,
             Contradiction::OtherHistory => election_ticks,
         };
+
         let is_proved =
             |doubt: &mut Doubt| doubt.ticks >= needed_ticks && raft.applied_index() >= raft.committed();
         let doubt = self.0.take_if(is_proved)?;

@@ -57,6 +57,7 @@ impl Failover {
             self.yielded_turns -= 1;
             return;
         }
+
         let mut voters = raft.conf_state().voters;
         voters.retain(|id| *id != peer);
         voters.sort_unstable();

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use raft::{Index, MemberId, Message, Mutation, Raft, Role};
 
 use crate::limits::{DOUBT_TICKS, Limits};
-use crate::reads::Reads;
+use crate::reads::{REQUEST_NUMBER_BITS, Reads, Urgency};
 use crate::stalls::{Stall, Stalls, Timer};
 use crate::{Config, backlog};
 use forwarded::Forwarded;
@@ -106,14 +106,17 @@ pub(crate) struct Health {
     pub(crate) sickness: Option<Sickness>,
     pub(crate) is_suspect: bool,
     pub(crate) is_leaving: bool,
-    /// The worst rank that recent stalls have caused, and the tick at which it is forgotten.
-    remembered: (Rank, u64),
+    /// The worst rank that recent stalls have caused.
+    remembered_rank: Rank,
+    /// Tick at which that rank is forgotten.
+    remembered_until: u64,
     pub(crate) messages: Vec<Message>,
 }
 
 impl Health {
     pub(crate) fn new(config: &Config) -> Health {
-        let reads = Reads::new((config.seed << 20) ^ (1 << 63));
+        // The highest bit keeps the numbers of these requests apart from those for clients.
+        let reads = Reads::new((config.seed << REQUEST_NUMBER_BITS) ^ (1 << 63));
         Health { limits: Limits::new(config), reads, ..Health::default() }
     }
 
@@ -134,15 +137,19 @@ impl Health {
 
     /// Records the read index of the probe, if it is among `states`.
     pub(crate) fn confirm(&mut self, states: &[raft::ReadState]) {
-        if let (Some(read), Some(probe)) = (self.reads.handle_read_states(states).pop(), &mut self.probe) {
-            (probe.index, self.progress) = (Some(read.index), Timer::default());
+        let read = self.reads.handle_read_states(states).pop();
+        if let Some(read) = read
+            && let Some(probe) = &mut self.probe
+        {
+            probe.index = Some(read.index);
+            self.progress = Timer::default();
             // The time without a leader says nothing about the store.
             probe.ticks = probe.ticks.min(self.limits.timeout);
             self.sickness.take_if(|sickness| sickness.ailment == Ailment::Link);
         }
     }
 
-    /// Must follow each message, because a leader can come and go between two ticks.
+    /// Records whether a leader is known. Must follow each message, because a leader can come and go between two ticks.
     pub(crate) fn observe_leader(&mut self, raft: &Raft) {
         self.has_known_leader = self.has_known_leader || !raft.soft_state().leader.is_none();
     }
@@ -153,20 +160,24 @@ impl Health {
         self.reads.flush(raft, self.now);
     }
 
-    /// `read_ticks` is the age of the oldest read of a client.
+    /// Advances the timers, judges this member, and starts a probe if one is needed. `read_ticks` is the age of the
+    /// oldest read of a client.
     pub(crate) fn tick(&mut self, config: &Config, raft: &Raft, read_ticks: u64) {
         self.now += 1;
         self.stalls.tick(raft);
         let write_ticks = self.forwarded.tick(config.proposal_ticks);
         let leads = raft.soft_state().role == Role::Leader;
-        let entries_wait = self.limits.quick <= if leads { self.stalls.quorum.ticks } else { write_ticks };
+        let entry_ticks = if leads { self.stalls.quorum.ticks } else { write_ticks };
+        let entries_wait = entry_ticks >= self.limits.quick;
         self.link.tick(raft, &self.limits, entries_wait && config.avoids_sick_members);
+
         self.advance_probe(config, raft);
         self.ailment = self.find_ailment(config, raft);
         self.remember_stalls(raft);
         if config.avoids_sick_members {
             self.judge(raft);
         }
+
         let waits = [write_ticks, read_ticks, self.stalls.ticks(Stall::Log), self.stalls.ticks(Stall::Apply)];
         let has_doubt = waits.iter().any(|ticks| *ticks >= DOUBT_TICKS)
             || raft.silent_ticks() > DOUBT_TICKS
@@ -174,46 +185,44 @@ impl Health {
         let is_due = self.probed_at.is_none_or(|at| self.now >= at + self.limits.lasting);
         let is_needed = ((has_doubt || is_due) && !raft.is_single_voter()) || self.now < self.asked_until;
         // A new member knows nobody yet, and would reject the response.
-        if is_needed && self.probe.is_none() && raft.has_voters() && self.reads.add(0, false).is_ok() {
-            self.probe = Some(Probe { ticks: 0, index: None });
+        if is_needed && self.probe.is_none() && raft.has_voters() {
+            let added = self.reads.add(0, Urgency::Patient);
+            if added.is_ok() {
+                self.probe = Some(Probe { ticks: 0, index: None });
+            }
         }
     }
 
     /// Ends the probe if its index is applied.
     fn advance_probe(&mut self, config: &Config, raft: &Raft) {
-        self.probe.iter_mut().for_each(|probe| probe.ticks += 1);
-        let (applied, ticks) = (raft.applied_index(), self.probe_ticks());
+        if let Some(probe) = &mut self.probe {
+            probe.ticks += 1;
+        }
+
+        let applied = raft.applied_index();
+        let ticks = self.probe_ticks();
         let is_quick = self.probe.is_some() && ticks <= self.limits.quick;
-        if self.probe.take_if(|probe| probe.index.is_some_and(|index| index <= applied)).is_some() {
-            (self.probed_at, self.is_quick) = (Some(self.now), true);
+        let has_ended = self.probe.is_some_and(|probe| probe.index.is_some_and(|index| index <= applied));
+        if has_ended {
+            self.probe = None;
+            self.probed_at = Some(self.now);
+            self.is_quick = true;
             self.late = self.ailment.filter(|_| ticks > config.proposal_ticks);
         }
         self.is_quick &= is_quick;
+
         let parts = if raft.unapplied_bytes() == 0 { self.received_parts } else { 0 };
         self.progress.tick(self.probe.map(|_| applied.0.wrapping_add(parts)));
     }
 
-    /// Returns why this member makes no progress, or too little for any client. Slow is not stuck.
+    /// Returns why this member makes no progress, or too little for any client. A member that is only slow has no ailment.
     fn find_ailment(&self, config: &Config, raft: &Raft) -> Option<Ailment> {
-        let (Limits { quick, timeout, lasting, .. }, halt) = (self.limits, self.progress.ticks);
         // Nobody catches up without a leader.
         let catches_up = |probe: &Probe| probe.index.is_some() && !raft.soft_state().leader.is_none();
         let is_judged =
-            |probe: &Probe| self.probed_at.is_some() || self.has_known_leader && !catches_up(probe);
-        let overdue = self.probe.filter(is_judged).and_then(|probe| {
-            let Some(index) = probe.index else {
-                let is_cut = raft.silent_ticks() >= timeout && halt >= quick;
-                return (is_cut || probe.ticks >= lasting).then_some(Ailment::Link);
-            };
-            let (ailment, limit) = if self.stalls.ticks(Stall::Log) >= timeout {
-                (Ailment::Log, timeout)
-            } else if raft.committed() < index && raft.unapplied_bytes() == 0 {
-                (Ailment::Behind, timeout)
-            } else {
-                (Ailment::Apply, Stall::Apply.patience() * timeout)
-            };
-            (halt >= limit || probe.ticks >= config.proposal_ticks).then_some(ailment)
-        });
+            |probe: &Probe| self.probed_at.is_some() || (self.has_known_leader && !catches_up(probe));
+        let overdue = self.probe.filter(is_judged).and_then(|probe| self.judge_probe(config, raft, probe));
+
         let is_exhausted =
             backlog::is_nearly_exhausted(config, raft, &self.stalls, self.foreign_leader.is_none());
         let is_blocked = self.link.blocks_leader(raft);
@@ -224,9 +233,29 @@ impl Health {
             .or(is_blocked.then_some(Ailment::LargePackets))
     }
 
+    /// Returns the cause if the probe is overdue.
+    fn judge_probe(&self, config: &Config, raft: &Raft, probe: Probe) -> Option<Ailment> {
+        let Limits { quick, timeout, lasting, .. } = self.limits;
+        let halt_ticks = self.progress.ticks;
+        let Some(index) = probe.index else {
+            let is_partitioned = raft.silent_ticks() >= timeout && halt_ticks >= quick;
+            return (is_partitioned || probe.ticks >= lasting).then_some(Ailment::Link);
+        };
+
+        let (ailment, limit) = if self.stalls.ticks(Stall::Log) >= timeout {
+            (Ailment::Log, timeout)
+        } else if raft.committed() < index && raft.unapplied_bytes() == 0 {
+            (Ailment::Behind, timeout)
+        } else {
+            (Ailment::Apply, Stall::Apply.patience() * timeout)
+        };
+        (halt_ticks >= limit || probe.ticks >= config.proposal_ticks).then_some(ailment)
+    }
+
     /// Asks the others while in doubt, and decides whether clients should go to them.
     fn judge(&mut self, raft: &Raft) {
-        let (Limits { quick, lasting, .. }, now) = (self.limits, self.now);
+        let Limits { quick, lasting, .. } = self.limits;
+        let now = self.now;
         let has_doubt =
             (self.probed_at.is_some() && self.probe_ticks() >= DOUBT_TICKS) || self.ailment.is_some();
         if has_doubt && now >= self.next_question {
@@ -234,6 +263,7 @@ impl Health {
             // The cause may be a link that is full. Answers must still overlap.
             self.next_question = now + quick.div_ceil(2);
         }
+
         // A bad link loses answers, too.
         let valid_ticks = if self.sends_clients_away() { lasting } else { quick };
         self.answers.retain(|_, (at, _)| now < *at + valid_ticks);
@@ -242,18 +272,21 @@ impl Health {
         let is_served =
             self.answers.iter().any(|(id, (_, answer))| *answer != Note::Unsure && Some(*id) != unreached);
         self.serving_ticks = if is_served { self.serving_ticks + 1 } else { 0 };
-        self.sickness =
-            self.ailment.filter(|_| !raft.has_mutation(Mutation::SicknessUnreported)).and_then(|ailment| {
-                // This evidence needs no answer, which members of Go etcd do not give.
-                let is_outrun = ailment == Ailment::Log
-                    && raft.has_active_leader()
-                    && raft.committed() > raft.persisted_index();
-                // After a fault that all have shared, the others may recover a little earlier.
-                let others_serve = self.serving_ticks >= quick || is_outrun;
-                let is_alone =
-                    self.probe_ticks() >= lasting && (ailment == Ailment::Link || self.answers.is_empty());
-                (others_serve || is_alone).then_some(Sickness { ailment, others_serve })
-            });
+
+        let reported = self.ailment.filter(|_| !raft.has_mutation(Mutation::SicknessUnreported));
+        self.sickness = reported.and_then(|ailment| self.sickness_of(raft, ailment));
+    }
+
+    /// Returns the sickness that an ailment causes, once others are known to serve, or this member has long been alone.
+    fn sickness_of(&self, raft: &Raft, ailment: Ailment) -> Option<Sickness> {
+        let Limits { quick, lasting, .. } = self.limits;
+        // This evidence needs no answer, which members of Go etcd do not give.
+        let is_outrun =
+            ailment == Ailment::Log && raft.has_active_leader() && raft.committed() > raft.persisted_index();
+        // After a fault that all have shared, the others may recover a little earlier.
+        let others_serve = self.serving_ticks >= quick || is_outrun;
+        let is_alone = self.probe_ticks() >= lasting && (ailment == Ailment::Link || self.answers.is_empty());
+        (others_serve || is_alone).then_some(Sickness { ailment, others_serve })
     }
 
     pub(crate) fn sends_clients_away(&self) -> bool {

@@ -109,10 +109,13 @@ impl Holds {
             let after = resume_point(raft, message.to).unwrap_or(index);
             // The transport ends a transfer that stalls.
             let hold = self.peers.entry(message.to).or_insert(Hold::new(after, u64::MAX));
-            (hold.after, hold.until, hold.chase) = (after, u64::MAX, None);
+            hold.after = after;
+            hold.until = u64::MAX;
+            hold.chase = None;
             hold.is_absent = false;
             self.is_report_due = true;
         }
+
         // The entries of one follower may have left memory during the hold of another.
         for read in reads {
             let until = self.deadline(now);
@@ -144,6 +147,7 @@ impl Holds {
         if self.is_empty() {
             return;
         }
+
         let deadline = self.deadline(now);
         let by_count = Index(raft.applied_index().0.saturating_sub(self.catch_up_entries));
         let caught_up = by_count.max(raft.first_index().prev());
@@ -162,6 +166,7 @@ impl Holds {
             }
             hold.until > now
         });
+
         if let Some(last) = given_up {
             // Only a snapshot lets a follower catch up.
             raft.release_spilled(last);

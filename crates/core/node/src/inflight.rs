@@ -68,7 +68,9 @@ impl Inflight {
     /// Records that a snapshot has replaced entries, among which any proposal may have been.
     pub(crate) fn on_restore(&mut self, raft: &Raft) {
         if !raft.has_mutation(Mutation::RepeatedAfterSnapshot) {
-            self.sent.iter_mut().for_each(|(_, to)| to.is_bound = false);
+            for (_, to) in &mut self.sent {
+                to.is_bound = false;
+            }
         }
     }
 
@@ -101,7 +103,9 @@ impl Inflight {
     ) {
         self.overdue.retain(|&(id, leader, deadline)| {
             let fails = deadline <= now || down == Some(leader);
-            failed.extend(fails.then_some((id, ProposalError::LeaderLost)));
+            if fails {
+                failed.push((id, ProposalError::LeaderLost));
+            }
             !fails
         });
     }

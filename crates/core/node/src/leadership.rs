@@ -44,8 +44,10 @@ pub(crate) struct Leadership {
     asked: BTreeMap<MemberId, u64>,
     /// The commit index at the last tick.
     earlier_commit: Index,
-    /// End and length of the pause after the last precaution of any member.
-    pause: (u64, u64),
+    /// Tick at which the pause after the last precaution of any member ends.
+    pause_end: u64,
+    /// Length of that pause.
+    pause_ticks: u64,
 }
 
 impl Leadership {
@@ -70,18 +72,18 @@ impl Leadership {
 
     /// Records a *precaution*: a move although the leader serves. Each move extends all leases, so these become ever rarer.
     pub(crate) fn begin_pause(&mut self) {
-        let (Limits { pause_min, pause_max, .. }, (end, length)) = (self.limits, self.pause);
-        let length = if self.now > end + pause_max {
+        let Limits { pause_min, pause_max, .. } = self.limits;
+        self.pause_ticks = if self.now > self.pause_end + pause_max {
             pause_min
         } else {
-            (PAUSE_FACTOR * length).clamp(pause_min, pause_max)
+            (PAUSE_FACTOR * self.pause_ticks).clamp(pause_min, pause_max)
         };
-        self.pause = (self.now + length, length);
+        self.pause_end = self.now + self.pause_ticks;
     }
 
     /// Returns whether a precaution may be taken now. If so, all voters begin their pause.
     fn take_precaution(&mut self, raft: &Raft, health: &mut Health) -> bool {
-        let is_allowed = self.now >= self.pause.0 || raft.has_mutation(raft::Mutation::PauseIgnored);
+        let is_allowed = self.now >= self.pause_end || raft.has_mutation(raft::Mutation::PauseIgnored);
         if is_allowed {
             self.begin_pause();
             health.tell_voters(raft, Note::Precaution);
@@ -138,10 +140,11 @@ impl Leadership {
         if !raft.transferee().is_none() {
             return None;
         }
+
         let others: Vec<_> =
             raft.progress().filter(|peer| !peer.is_learner && peer.id != raft.id()).collect();
-        let are_quorum =
-            2 * others.iter().filter(|peer| self.rank_of(peer.id) < Rank::Stuck).count() > others.len() + 1;
+        let working = others.iter().filter(|peer| self.rank_of(peer.id) < Rank::Stuck).count();
+        let are_quorum = 2 * working > others.len() + 1;
         let can_elect = match ailment {
             // This member cannot vote. A commit that it has no part in shows that the others can do without it.
             Some(Ailment::Log) => are_quorum && raft.committed() > raft.persisted_index(),
@@ -149,6 +152,7 @@ impl Leadership {
             Some(Ailment::LargePackets) => are_quorum,
             _ => true,
         };
+
         // Proposals wait while a successor catches up.
         let matched_min =
             if rank < Rank::Suspect { self.earlier_commit.max(Index(1)) } else { raft.first_index().prev() };
@@ -156,11 +160,13 @@ impl Leadership {
             .iter()
             .filter(|peer| can_elect && self.rank_of(peer.id) < rank && peer.matched >= matched_min);
         let to = self.choose(raft, better.map(|peer| peer.id))?;
+
         if rank == Rank::Slow && !self.take_precaution(raft, health) {
             return None;
         }
-        self.asked
-            .insert(to, self.now + if rank < Rank::Stuck { self.limits.memory } else { self.limits.lasting });
+
+        let wait_ticks = if rank < Rank::Stuck { self.limits.memory } else { self.limits.lasting };
+        self.asked.insert(to, self.now + wait_ticks);
         match ailment {
             Some(Ailment::LargePackets) => raft.step_down(Some(to)),
             _ => raft.transfer_leader(to),
@@ -190,7 +196,6 @@ impl Leadership {
 
 /// Returns whether a member of this rank declines a `TimeoutNow`. An operator or a leader of Go etcd does not know the rank.
 pub(crate) fn declines(offer: &Message, rank: Rank) -> bool {
-    rank == Rank::Leaving
-        || (rank > Rank::Arbiter
-            && ![context(Rank::Suspect), context(Rank::Stuck)].contains(&&offer.context[..]))
+    let is_urgent = [context(Rank::Suspect), context(Rank::Stuck)].contains(&&offer.context[..]);
+    rank == Rank::Leaving || (rank > Rank::Arbiter && !is_urgent)
 }

@@ -113,6 +113,7 @@ impl Config {
     fn moves_leadership(&self) -> bool {
         self.avoids_sick_members && self.stall_ticks > 0
     }
+
     /// Returns etcd's default configuration.
     #[must_use]
     pub fn new(id: MemberId, seed: u64) -> Config {

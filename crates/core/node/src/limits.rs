@@ -12,21 +12,22 @@ pub(crate) const PAUSE_FACTOR: u64 = 4;
 /// Multiples of the election timeout, in ticks.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Limits {
-    /// A probe is quick, and what a peer has said is current.
+    /// A probe that ends within this time is quick, and an answer of a peer is current for as long.
     pub(crate) quick: u64,
     /// The election timeout itself: no progress for this long means stuck.
     pub(crate) timeout: u64,
-    /// A member of a bad rank leaves an election to the others.
+    /// For this long, a member of a bad rank leaves an election to the others.
     pub(crate) election: u64,
-    /// A fault is more than an election or a hiccup. Also the interval of all that is repeated.
+    /// A fault that takes this long is more than an election or a hiccup. Also the interval of all that is repeated.
     pub(crate) lasting: u64,
-    /// A member tells the leader its worst rank of this time.
+    /// A member reports to the leader the worst rank that it has had within this time.
     pub(crate) memory: u64,
     /// The first pause after a precaution.
     pub(crate) pause_min: u64,
-    /// The longest one. It outlasts the leases of Kubernetes' events, which each new leader would extend.
+    /// The longest such pause. It outlasts the leases of Kubernetes' events, which each new leader would extend.
     pub(crate) pause_max: u64,
-    /// A stalled WAL makes a leader slow. Go etcd keeps its leader through any stall below the election timeout.
+    /// A WAL that stalls for this long makes a leader slow. Go etcd keeps its leader through any stall below the election
+    /// timeout.
     pub(crate) stall: u64,
 }
 

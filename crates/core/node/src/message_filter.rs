@@ -65,6 +65,7 @@ impl MessageFilter {
         let has_lost_entries = message.kind == MessageKind::Heartbeat
             && message.term >= raft.soft_state().term
             && message.commit > raft.last_index();
+
         if let Some(reason) = problem.or(has_lost_entries.then_some(LOST_LOG))
             && now >= self.next_report
         {
@@ -85,16 +86,19 @@ impl MessageFilter {
     /// however, this member has no active leader.
     fn check_leadership(&mut self, raft: &Raft, message: &Message, now: u64) -> Option<&'static str> {
         use MessageKind::{App, Heartbeat, PreVote, Snap, Vote};
-        let (from, soft) = (message.from, raft.soft_state());
+        let from = message.from;
+        let soft = raft.soft_state();
         let from_leader = matches!(message.kind, App | Heartbeat | Snap);
         if !from_leader && !matches!(message.kind, Vote | PreVote) {
             return None;
         }
+
         let has_our_vote = from_leader && message.term == soft.term && raft.hard_state().vote == from;
         // Raft responds to messages of older terms with the current term, which the sender needs.
         if from == soft.leader || has_our_vote || !raft.has_voters() || message.term < soft.term {
             return None;
         }
+
         if raft.may_be_voter(from) {
             let conflicts = from_leader
                 && message.term == soft.term
@@ -102,12 +106,14 @@ impl MessageFilter {
                 && (soft.role == Role::Leader || raft.may_be_voter(soft.leader));
             return conflicts.then_some("another member is the leader of this term");
         }
+
         // A member that has lost its disk may have forgotten its leader too. It must hear of the loss before it elects
         // another among the members that it remembers.
         let proves_loss = message.kind == Heartbeat && message.commit > raft.last_index();
         if proves_loss && !self.has_had_leader && soft.leader.is_none() {
             return None;
         }
+
         if soft.role == Role::Leader || now < self.voters_only_until {
             return Some("the sender is not a voter of this cluster");
         }
@@ -131,6 +137,7 @@ fn check_malformed(raft: &Raft, message: &Message) -> Option<&'static str> {
     // A new member does not know the others yet.
     let is_known = raft.is_member(from) || !raft.has_voters();
     let context_len = message.entries.first().map_or(0, |entry| entry.data.len());
+
     let problem = match kind {
         _ if kind.is_local() => "local message received from the network",
         _ if from.is_none() => "message without a sender",

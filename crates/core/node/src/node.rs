@@ -19,7 +19,7 @@ use crate::inflight::Inflight;
 use crate::leadership::{self, Leadership, Resignation};
 use crate::message_filter::MessageFilter;
 use crate::proposals::Proposals;
-use crate::reads::Reads;
+use crate::reads::{REQUEST_NUMBER_BITS, Reads, Urgency};
 use crate::{Config, Input, Output, PeerStatus, Precondition, Proposal, ProposalError, ReadSet, Status};
 
 /// Limit on the entries that are on their way to one follower. A follower that catches up would otherwise overflow the
@@ -81,11 +81,12 @@ impl Node {
         };
         let mut raft = Raft::new(settings, restored)?;
         raft.restore_loss(config.loss);
+
         let mut node = Node {
             message_filter: MessageFilter::new(config.election_ticks),
             evidence: Evidence::default(),
             proposals: Proposals::new(config.waiting_proposals_max),
-            reads: Reads::new(config.seed << 20),
+            reads: Reads::new(config.seed << REQUEST_NUMBER_BITS),
             compaction: Compaction::new(&config, &raft),
             election: ElectionTimer::default(),
             leadership: Leadership::new(&config),
@@ -96,7 +97,6 @@ impl Node {
             conf_changes: VecDeque::new(),
             applied: raft.applied_index(),
             conf_state: None,
-
             last_missed: raft.committed(),
             now: 0,
             stopping: false,
@@ -128,11 +128,8 @@ impl Node {
                 None => self.proposals.add_conf_change(id, &change, self.leader_deadline()),
             },
             Input::Cancel { id } => self.proposals.cancel(id),
-            Input::ReadIndex { id } | Input::ConfirmLeader { id } => {
-                if let Err(reason) = self.reads.add(id, matches!(input, Input::ReadIndex { .. })) {
-                    self.proposals.fail(id, reason);
-                }
-            }
+            Input::ReadIndex { id } => self.add_read(id, Urgency::Urgent),
+            Input::ConfirmLeader { id } => self.add_read(id, Urgency::Patient),
             Input::Message(message) => self.receive(message),
             Input::PeerDown { peer, turn } => self.peer_down(peer, turn),
             Input::LinkChecked { peer, loses_large } => self.health.link.record(peer, loses_large),
@@ -194,14 +191,25 @@ impl Node {
         self.raft.mark_restored();
     }
 
+    fn add_read(&mut self, id: u64, urgency: Urgency) {
+        if let Err(reason) = self.reads.add(id, urgency) {
+            self.proposals.fail(id, reason);
+        }
+    }
+
     fn receive(&mut self, message: Message) {
-        if !self.message_filter.accept(&self.raft, &message, self.now)
-            || !self.evidence.admit(&self.raft, &message, self.now)
-            || backlog::refuses(&self.config, &self.raft, &message)
-            || (message.kind == MessageKind::App && self.compaction.room_bytes(&self.raft) == 0)
-        {
+        if !self.message_filter.accept(&self.raft, &message, self.now) {
             return;
         }
+        if !self.evidence.admit(&self.raft, &message, self.now) {
+            return;
+        }
+        let lacks_room = backlog::refuses(&self.config, &self.raft, &message)
+            || (message.kind == MessageKind::App && self.compaction.room_bytes(&self.raft) == 0);
+        if lacks_room {
+            return;
+        }
+
         if let Some(note) = Note::of(&message) {
             self.receive_note(note, &message);
         } else if message.kind == MessageKind::Prop {
@@ -235,8 +243,8 @@ impl Node {
     }
 
     fn resign(&mut self) {
-        self.resignation =
-            self.leadership.resign(&self.config, &mut self.raft, &mut self.health).or(self.resignation);
+        let resignation = self.leadership.resign(&self.config, &mut self.raft, &mut self.health);
+        self.resignation = resignation.or(self.resignation);
     }
 
     fn tick(&mut self) {
@@ -254,13 +262,15 @@ impl Node {
             self.health.foreign_leader =
                 (self.proposals.inflight.bound_term(&self.raft).0 == 0).then_some(leader);
         }
+
         let has_sent_away = self.health.sends_clients_away();
         self.health.tick(&self.config, &self.raft, self.reads.ticks(self.now));
         if self.health.sends_clients_away() && !has_sent_away {
             self.proposals.fail_pending(ProposalError::Sick);
         }
-        self.resignation =
-            self.leadership.tick(&self.config, &mut self.raft, &mut self.health).or(self.resignation);
+
+        let resignation = self.leadership.tick(&self.config, &mut self.raft, &mut self.health);
+        self.resignation = resignation.or(self.resignation);
         self.election.tick(&self.config, &mut self.raft, &self.health);
         self.proposals.is_held = self.election.is_muted;
         self.health.flush(&mut self.raft);
@@ -309,12 +319,15 @@ impl Node {
             Some(Progress::Refuted) => self.failover = None,
             Some(Progress::Pending) | None => {}
         }
+
         let leads = self.raft.soft_state().role == Role::Leader;
         self.proposals.room_bytes = if leads { self.compaction.room_bytes(&self.raft) } else { u64::MAX };
         self.flush_proposals();
+
         let confirmed = self.raft.take_read_states();
         let mut reads = if confirmed.is_empty() { Vec::new() } else { self.confirm_reads(&confirmed) };
         self.reads.flush(&mut self.raft, self.now);
+
         let ready = self.raft.ready();
         if !ready.reads.is_empty() {
             reads.extend(self.confirm_reads(&ready.reads));
@@ -324,21 +337,27 @@ impl Node {
         }
         self.conf_changes
             .extend(ready.apply.iter().filter(|entry| entry.changes_members()).map(|entry| entry.index));
+
         // Like etcd, request the snapshot together with the batch that exceeds the snapshot count, not once that batch
         // is applied.
         let applied = ready.apply.last().map_or(self.raft.applied_index(), |entry| entry.index);
         self.compaction.on_apply(&ready.apply);
         let snapshot_due = self.compaction.take_due_snapshot(applied);
+
         let mut send = ready.messages;
         let mut send_snapshot = Vec::new();
         if send.iter().any(|message| message.kind == MessageKind::Snap) {
             send_snapshot.extend(send.extract_if(.., |message| message.kind == MessageKind::Snap));
         }
+
         let read_log = self.raft.take_log_reads();
         self.health.stalls.reads_begun += read_log.len() as u64;
         self.compaction.holds.observe(&self.raft, &send_snapshot, &read_log, self.now);
         self.health.forwarded.observe(&self.raft, &send, &ready.apply);
-        send.extend(ready.persist.as_ref().and_then(|_| backlog::due_receipt(&self.raft)));
+
+        if ready.persist.is_some() {
+            send.extend(backlog::due_receipt(&self.raft));
+        }
         if !send.is_empty() || !self.health.messages.is_empty() {
             self.finish_messages(&mut send);
         }
@@ -347,6 +366,7 @@ impl Node {
             keep_last_ack(&mut persist.send);
             Inflight::announce(&mut persist.send);
         }
+
         let output = Output {
             persist,
             send,
@@ -395,14 +415,13 @@ impl Node {
         self.leadership.mark(send, self.health.reported_rank(&self.config));
         Inflight::announce(send);
         backlog::mark_receipts(&self.config, &self.raft, send);
+
+        let is_silent = || {
+            backlog::is_silent(&self.config, &self.raft, &self.health.stalls, self.health.is_left_behind())
+        };
         if self.election.is_muted {
             send.retain(|message| message.kind != MessageKind::Heartbeat);
-        } else if backlog::is_silent(
-            &self.config,
-            &self.raft,
-            &self.health.stalls,
-            self.health.is_left_behind(),
-        ) {
+        } else if is_silent() {
             send.retain(|message| message.kind != MessageKind::HeartbeatResp);
         }
         send.append(&mut self.health.messages);
@@ -557,7 +576,7 @@ impl Node {
 pub fn keep_last_ack(messages: &mut Vec<Message>) {
     let is_ack = |message: &Message| message.kind == MessageKind::AppResp && !message.reject;
     let Some(last) = messages.iter().rposition(is_ack) else { return };
-    let (to, term, index) = (messages[last].to, messages[last].term, messages[last].index);
+    let Message { to, term, index, .. } = messages[last];
     let mut position = 0;
     messages.retain(|message| {
         let covered = is_ack(message) && (message.to, message.term) == (to, term) && message.index <= index;

@@ -1,10 +1,11 @@
 //! Output of a node: work for the caller and status information.
 
-use crate::{LogHold, Resignation, SuspiciousMessage};
 use raft::{
     ConfState, Entry, Event, Index, LogRead, MemberId, Message, MessageKind, Persist, Raft, Role, Snapshot,
     SoftState, Term,
 };
+
+use crate::{LogHold, Resignation, SuspiciousMessage};
 
 /// Result of a read index request. The batch `id` may be served once `index` is applied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -88,7 +89,8 @@ impl Output {
     /// Returns whether there is nothing to do except logging (`events` and `suspicious`).
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        let (events, suspicious) = (self.events.clone(), self.suspicious.clone());
+        let events = self.events.clone();
+        let suspicious = self.suspicious.clone();
         *self == Output { events, suspicious, ..Output::default() }
     }
 

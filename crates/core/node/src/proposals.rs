@@ -40,6 +40,7 @@ impl Proposals {
     pub(crate) fn new(pending_max: usize) -> Proposals {
         Proposals { pending_max, room_bytes: u64::MAX, ..Proposals::default() }
     }
+
     pub(crate) fn add(&mut self, proposal: Proposal, deadline: u64) {
         let Proposal { id, data } = proposal;
         self.push(Pending {
@@ -56,15 +57,22 @@ impl Proposals {
         if !may_append(raft, term) {
             return;
         }
+
         // Raft would drop a proposal that has to wait, and its client would wait until the timeout.
-        if !self.must_wait(raft) {
-            for entry in message.entries.extract_if(.., |entry| waits_for_apply(raft, entry)) {
+        if self.must_wait(raft) {
+            for entry in message.entries {
                 self.push(Pending { id: None, entry, term, deadline });
             }
-            message.entries.iter().for_each(|entry| self.take_room(entry));
-            return raft.step(message);
+            return;
         }
-        message.entries.into_iter().for_each(|entry| self.push(Pending { id: None, entry, term, deadline }));
+
+        for entry in message.entries.extract_if(.., |entry| waits_for_apply(raft, entry)) {
+            self.push(Pending { id: None, entry, term, deadline });
+        }
+        for entry in &message.entries {
+            self.take_room(entry);
+        }
+        raft.step(message);
     }
 
     fn take_room(&mut self, entry: &Entry) {
@@ -84,7 +92,7 @@ impl Proposals {
     }
 
     /// Like [`Proposals::flush`], but keeps the proposals that would make a large packet together with `sent_bytes`.
-    /// Its loss would block the stream, and with it all reads.
+    /// The loss of that packet would block the stream, and with it all reads.
     #[cold]
     pub(crate) fn flush_small(&mut self, raft: &mut Raft, sent_bytes: &mut usize) {
         if !self.must_wait(raft) {
@@ -172,25 +180,34 @@ impl Proposals {
         if self.pending.is_empty() || self.must_wait(raft) {
             return;
         }
+
         let leads = raft.soft_state().role == Role::Leader;
         let mut conf_change_pending = leads && raft.conf_change_pending();
-        let (mut ids, mut batch, mut batch_bytes) =
-            (Vec::with_capacity(self.pending.len()), Vec::with_capacity(self.pending.len()), 0);
+        let mut ids = Vec::with_capacity(self.pending.len());
+        let mut batch = Vec::with_capacity(self.pending.len());
+        let mut batch_bytes = 0;
         let mut waiting = Vec::new();
+
         while self.room_bytes > 0
             && let Some(Pending { id, entry, term, deadline }) = self.pending.pop_front()
         {
             if waits_for_apply(raft, &entry) {
                 waiting.push(Pending { id, entry, term, deadline });
-            } else if entry.changes_members() && std::mem::replace(&mut conf_change_pending, leads) {
+            } else if entry.changes_members() && conf_change_pending {
                 // Raft would replace the conf change with an empty entry, and the client would wait until its timeout.
                 self.fail_if_local(id, ProposalError::ConfChangePending);
-            } else if may_append(raft, term) {
-                batch_bytes += entry.data.len();
-                self.take_room(&entry);
-                ids.extend(id);
-                batch.push(entry);
+            } else {
+                if entry.changes_members() {
+                    conf_change_pending = leads;
+                }
+                if may_append(raft, term) {
+                    batch_bytes += entry.data.len();
+                    self.take_room(&entry);
+                    ids.extend(id);
+                    batch.push(entry);
+                }
             }
+
             let is_last = self.pending.is_empty() || self.room_bytes == 0;
             if batch_bytes >= BATCH_BYTES || (is_last && !batch.is_empty()) {
                 self.propose(raft, &ids, std::mem::take(&mut batch));
@@ -198,7 +215,10 @@ impl Proposals {
                 batch_bytes = 0;
             }
         }
-        waiting.into_iter().rev().for_each(|pending| self.pending.push_front(pending));
+
+        for pending in waiting.into_iter().rev() {
+            self.pending.push_front(pending);
+        }
     }
 
     fn propose(&mut self, raft: &mut Raft, ids: &[u64], batch: Vec<Entry>) {

@@ -14,6 +14,17 @@ const WAITING_MAX: usize = 10_000;
 const IN_PROGRESS_MAX: usize = 256;
 /// A follower whose round is this old may be on a full link, and starts only one round in each tick.
 const SLOW_TICKS: u64 = 2;
+/// A member numbers its requests from its seed, shifted by this many bits.
+pub(crate) const REQUEST_NUMBER_BITS: u32 = 20;
+
+/// How soon a read starts a round.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Urgency {
+    /// At once, unless the link is slow.
+    Urgent,
+    /// After the rounds in progress, or at the next tick.
+    Patient,
+}
 
 /// Reads that share a read index request.
 #[derive(Clone, Hash, Debug)]
@@ -47,12 +58,12 @@ impl Reads {
         Reads { last_request: first, ..Reads::default() }
     }
 
-    pub(crate) fn add(&mut self, id: u64, is_urgent: bool) -> Result<(), ProposalError> {
+    pub(crate) fn add(&mut self, id: u64, urgency: Urgency) -> Result<(), ProposalError> {
         if self.waiting.len() >= WAITING_MAX {
             return Err(ProposalError::TooManyRequests);
         }
         self.waiting.push(id);
-        self.is_urgent |= is_urgent;
+        self.is_urgent |= urgency == Urgency::Urgent;
         Ok(())
     }
 
@@ -64,15 +75,19 @@ impl Reads {
     /// Starts a round if reads are waiting and it is their turn. Repeats the request if the response is overdue or the
     /// leader has changed.
     pub(crate) fn flush(&mut self, raft: &mut Raft, now: u64) {
-        if let Some(latest) = self.rounds.back_mut().filter(|_| raft.has_mutation(Mutation::ReadJoinsRound)) {
+        if raft.has_mutation(Mutation::ReadJoinsRound)
+            && let Some(latest) = self.rounds.back_mut()
+        {
             latest.reads.append(&mut self.waiting);
         }
+
         if !self.waiting.is_empty() && self.may_start_round(raft, now) {
             self.is_urgent = false;
             let reads = std::mem::take(&mut self.waiting);
             self.rounds.push_back(Round { reads, first_request: self.last_request + 1, started_at: now });
             return self.send_request(raft, now);
         }
+
         if !self.rounds.is_empty()
             && (now >= self.requested_at + RETRY_TICKS || leader(raft) != self.requested_from)
         {
@@ -83,8 +98,8 @@ impl Reads {
     fn may_start_round(&self, raft: &Raft, now: u64) -> bool {
         // A leader spares slow links by itself.
         let is_link_free = self.ticks(now) < SLOW_TICKS || raft.soft_state().role == Role::Leader;
-        (self.rounds.is_empty() || now > self.requested_at || self.is_urgent && is_link_free)
-            && self.rounds.iter().map(|round| round.reads.len()).sum::<usize>() < IN_PROGRESS_MAX
+        let is_due = self.rounds.is_empty() || now > self.requested_at || (self.is_urgent && is_link_free);
+        is_due && self.rounds.iter().map(|round| round.reads.len()).sum::<usize>() < IN_PROGRESS_MAX
     }
 
     fn send_request(&mut self, raft: &mut Raft, now: u64) {
@@ -102,10 +117,9 @@ impl Reads {
         let mut reads = Vec::new();
         for state in confirmed {
             let Ok(number) = state.context.as_ref().try_into().map(u64::from_be_bytes) else { continue };
-            while self
-                .rounds
-                .front()
-                .is_some_and(|round| (round.first_request..=self.last_request).contains(&number))
+            let last_request = self.last_request;
+            let is_answered = |round: &Round| (round.first_request..=last_request).contains(&number);
+            while self.rounds.front().is_some_and(is_answered)
                 && let Some(round) = self.rounds.pop_front()
             {
                 reads.extend(round.reads.into_iter().map(|id| ReadState { id, index: state.index }));

@@ -29,7 +29,7 @@ impl Waiting<'_> {
             // The error can arrive before the sickness is published.
             ProposalError::Sick if self.is_movable => Err(error),
             ProposalError::Lost if self.is_movable && others_serve => Err(ProposalError::Sick),
-            // It may have deposed its leader, and would depose the next one too.
+            // The write may have deposed its leader, and would depose the next one too.
             ProposalError::Lost if is_bulky && self.is_old => Err(error),
             ProposalError::Lost | ProposalError::Sick => Ok(self.proposal.clone()),
             _ => Err(error),

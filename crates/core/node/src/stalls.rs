@@ -71,13 +71,17 @@ pub(crate) struct Stalls {
 
 impl Stalls {
     pub(crate) fn tick(&mut self, raft: &Raft) {
-        let (applied, due) = (raft.applied_index().0, raft.committed().min(raft.persisted_index()).0);
+        let applied = raft.applied_index().0;
+        let due = raft.committed().min(raft.persisted_index()).0;
         self.log.tick(raft.pending_writes().next());
-        self.apply.tick(self.apply.position.into_iter().chain([due]).find(|target| *target > applied));
+        let unreached_target = self.apply.position.filter(|target| *target > applied);
+        self.apply.tick(unreached_target.or((due > applied).then_some(due)));
         self.apply_halt.tick((applied < due).then_some(applied));
+
         let awaited = (raft.committed() < raft.last_index()).then_some(raft.committed().0);
         self.quorum.tick(awaited);
         self.own_quorum.tick(awaited.filter(|_| raft.soft_state().role == Role::Leader));
+
         self.commit.tick(self.running_commit);
         let is_reading =
             self.reads_ended < self.reads_begun && !raft.has_mutation(raft::Mutation::HungLogReadIgnored);

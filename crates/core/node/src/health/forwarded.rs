@@ -22,10 +22,14 @@ impl Forwarded {
         if self.term != raft.soft_state().term {
             *self = Forwarded { term: raft.soft_state().term, ..Forwarded::default() };
         }
-        let is_back = |sample: &mut Sample| apply.iter().any(|entry| entry.data == sample.data);
-        if self.newest.take_if(is_back).is_some() || self.oldest.take_if(is_back).is_some() {
+
+        let is_committed = |sample: &mut Sample| apply.iter().any(|entry| entry.data == sample.data);
+        // The commit of the newest write implies that of the oldest one.
+        let committed = self.newest.take_if(is_committed).or_else(|| self.oldest.take_if(is_committed));
+        if committed.is_some() {
             self.oldest = self.newest.take();
         }
+
         let proposal = send.iter().rfind(|message| message.kind == MessageKind::Prop);
         if let Some(entry) = proposal.and_then(|message| message.entries.last()) {
             let slot = if self.oldest.is_none() { &mut self.oldest } else { &mut self.newest };
@@ -35,7 +39,9 @@ impl Forwarded {
 
     /// Returns the ticks for which the oldest write has waited. Its client gives up after `ticks_max`.
     pub(super) fn tick(&mut self, ticks_max: u64) -> u64 {
-        self.oldest.iter_mut().chain(&mut self.newest).for_each(|sample| sample.ticks += 1);
+        for sample in self.oldest.iter_mut().chain(&mut self.newest) {
+            sample.ticks += 1;
+        }
         if self.is_stuck(ticks_max) {
             self.oldest = self.newest.take();
         }

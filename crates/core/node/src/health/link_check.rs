@@ -24,11 +24,14 @@ pub(crate) struct LinkCheck {
 
 impl LinkCheck {
     pub(super) fn tick(&mut self, raft: &Raft, limits: &Limits, entries_wait: bool) {
-        (self.pause, self.sent_bytes) = (self.pause.saturating_sub(1), 0);
+        self.pause = self.pause.saturating_sub(1);
+        self.sent_bytes = 0;
         if self.pause > 0 || (!entries_wait && self.narrow.is_empty()) {
             return;
         }
-        let (soft, voters) = (raft.soft_state(), raft.conf_state().voters);
+
+        let soft = raft.soft_state();
+        let voters = raft.conf_state().voters;
         self.narrow.retain(|id| voters.contains(id));
         let is_used =
             |id: &MemberId| soft.role == Role::Leader || *id == soft.leader || self.narrow.contains(id);
@@ -37,7 +40,11 @@ impl LinkCheck {
     }
 
     pub(crate) fn record(&mut self, peer: MemberId, loses_large: bool) {
-        _ = if loses_large { self.narrow.insert(peer) } else { self.narrow.remove(&peer) };
+        if loses_large {
+            self.narrow.insert(peer);
+        } else {
+            self.narrow.remove(&peer);
+        }
     }
 
     /// Returns whether large proposals would not reach the leader.

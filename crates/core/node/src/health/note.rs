@@ -5,21 +5,26 @@ use raft::{Index, MemberId, Message, MessageKind, Raft};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Note {
-    /// Do you serve?
+    /// Asks whether the receiver serves.
     Ask = 1,
-    /// My probes do not show it.
+    /// The probes of the sender do not show that it serves.
     Unsure,
-    /// I do.
+    /// The sender serves.
     Serving,
-    /// I move the leadership as a precaution.
+    /// The sender moves the leadership as a precaution.
     Precaution = 6,
 }
 
 impl Note {
     pub(crate) fn to(self, raft: &Raft, to: MemberId) -> Message {
-        let (kind, log_term, reject_hint) =
-            (MessageKind::HeartbeatResp, raft.soft_state().term, Index(self as u64));
-        Message { kind, from: raft.id(), to, log_term, reject_hint, ..Message::default() }
+        Message {
+            kind: MessageKind::HeartbeatResp,
+            from: raft.id(),
+            to,
+            log_term: raft.soft_state().term,
+            reject_hint: Index(self as u64),
+            ..Message::default()
+        }
     }
 
     pub(crate) fn of(message: &Message) -> Option<Note> {

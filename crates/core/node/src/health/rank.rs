@@ -7,7 +7,8 @@ use crate::Config;
 use crate::limits::LASTING_TIMEOUTS;
 use crate::stalls::Stall;
 
-/// Best first. A follower sends the number as `reject_hint` of its heartbeat responses, where Go etcd sends 0.
+/// How good a leader a member is, best first. A follower sends the number as `reject_hint` of its heartbeat responses,
+/// where Go etcd sends 0.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub enum Rank {
     /// Nothing speaks against it.
@@ -45,7 +46,7 @@ impl Health {
     /// Returns the rank as a successor. It is stricter than [`Health::rank`], so that a fault that all members share, or
     /// have in turn, moves no leadership.
     pub(crate) fn reported_rank(&self, config: &Config) -> Rank {
-        self.given_rank(config).max(self.remembered.0)
+        self.given_rank(config).max(self.remembered_rank)
     }
 
     /// Returns for how long the stage with this ailment has made no progress.
@@ -58,8 +59,9 @@ impl Health {
 
     pub(super) fn remember_stalls(&mut self, raft: &Raft) {
         let rank = self.observed_rank(raft, self.limits.stall / 2).map_or(Rank::Well, |(rank, _)| rank);
-        if rank >= self.remembered.0 || self.now >= self.remembered.1 {
-            self.remembered = (rank, self.now + self.limits.memory);
+        if rank >= self.remembered_rank || self.now >= self.remembered_until {
+            self.remembered_rank = rank;
+            self.remembered_until = self.now + self.limits.memory;
         }
     }
 
