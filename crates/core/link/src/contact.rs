@@ -17,6 +17,8 @@ use crate::{Kind, Observation};
 pub const LONG_SILENCE: Duration = Duration::from_secs(3);
 /// Number of probes that tell the round trip of an idle link. A route can change.
 const ROUND_TRIPS_MAX: usize = 8;
+/// Number of probes after which their median is reported.
+const ROUND_TRIPS_MIN: usize = 3;
 
 /// Why there is no stream from a peer.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -120,7 +122,7 @@ impl Contact {
 
     /// Returns the median of the last round trips. A single probe may have met a peer that was starting.
     pub fn round_trip(&self) -> Option<Duration> {
-        self.median_round_trip().filter(|_| self.round_trips.len() >= 3)
+        self.median_round_trip().filter(|_| self.round_trips.len() >= ROUND_TRIPS_MIN)
     }
 
     fn median_round_trip(&self) -> Option<Duration> {
@@ -175,7 +177,8 @@ impl Contact {
     }
 
     pub(crate) fn end_silence(&mut self, now: Duration) {
-        (self.heard_at, self.doubted_until) = (now, now);
+        self.heard_at = now;
+        self.doubted_until = now;
     }
 
     pub(crate) fn is_suspect(&self) -> bool {

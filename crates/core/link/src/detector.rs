@@ -206,6 +206,7 @@ impl Detector {
         let is_same_process = !leader.incarnation.is_empty() && leader.incarnation == suspicion.incarnation;
         let is_connected = is_same_process && leader.has_stream;
         let is_heard = suspicion.raised_at + leader.silence < now;
+
         suspicion.has_returned |= is_connected && is_heard && now <= suspicion.timeout_at;
 
         // The evidence has elected nobody. A later election has another cause.

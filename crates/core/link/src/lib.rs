@@ -3,7 +3,7 @@
 //! This crate is internal to Balsa. Its API may change in any release.
 //!
 //! The peer opens streams on which it gets messages, and this member opens streams on which it hears the peer. Raft repeats
-//! all messages that are lost, except proposals. Those it would execute twice if they arrived twice. There are three rules:
+//! all messages that are lost, except proposals, which it would execute twice if they arrived twice. There are three rules:
 //!
 //! 1. A message goes to the streams, or into a request of its own if there is none.
 //! 2. While it is in doubt which stream the peer reads, a proposal goes into a request on a new connection.
@@ -87,7 +87,7 @@ impl<W: Default> Link<W> {
         let has_room = self.requests[lane as usize].len() < REQUESTS_MAX;
         let is_append = message.kind == MessageKind::App && self.is_usable(Kind::MsgApp);
         let kind = if is_append { Kind::MsgApp } else { Kind::Message };
-        let avoids_stream = !self.is_usable(kind) || lane == Lane::Proposals && self.is_in_doubt(now);
+        let avoids_stream = !self.is_usable(kind) || (lane == Lane::Proposals && self.is_in_doubt(now));
 
         let message = if avoids_stream && has_room {
             message
@@ -109,7 +109,10 @@ impl<W: Default> Link<W> {
 
     /// Returns the next work for a lane. May move proposals to a stream.
     pub fn next_request(&mut self, lane: Lane, now: Duration) -> Option<Request> {
-        self.requests[lane as usize].front()?;
+        if self.requests[lane as usize].is_empty() {
+            return None;
+        }
+
         if lane == Lane::Proposals {
             let is_fresh = |at| now < at + LONG_SILENCE || !self.contact.was_silent(now);
             if !self.is_in_doubt(now) {
@@ -159,9 +162,10 @@ impl<W: Default> Link<W> {
 
     /// Returns whether the peer has a stream open that no large packet can block.
     fn is_usable(&self, kind: Kind) -> bool {
-        match self.needs_small_segments {
-            true => self.streams[kind as usize].has_small_segments(),
-            false => self.is_attached(kind),
+        if self.needs_small_segments {
+            self.streams[kind as usize].has_small_segments()
+        } else {
+            self.is_attached(kind)
         }
     }
 
@@ -191,8 +195,9 @@ impl<W: Default> Link<W> {
                 }
             }
         }
+
         // One failed request with small segments is no reason to return to full ones.
-        self.needs_small_segments = is_new || self.needs_small_segments && packets != LargePackets::Pass;
+        self.needs_small_segments = is_new || (self.needs_small_segments && packets != LargePackets::Pass);
         is_new
     }
 
@@ -253,7 +258,7 @@ impl<W: Default> Link<W> {
         assert!(!self.requests[Lane::Messages as usize].iter().any(is_proposal));
     }
 
-    /// Returns whether anything is held against the link. That must end once it has worked for a while.
+    /// Returns whether there is any suspicion about the link. Each must end once the link has worked for a while.
     pub fn is_suspect(&self, now: Duration) -> bool {
         self.is_in_doubt(now) || self.contact.is_suspect()
     }

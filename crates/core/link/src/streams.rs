@@ -12,6 +12,8 @@ const PROPOSALS_MAX: usize = 65_536;
 const WAITING_BYTES_MAX: usize = 64 << 20;
 /// Size of the messages that are encoded at a time.
 const BATCH_BYTES: usize = 1 << 20;
+/// Approximate size of a message without its entries.
+const MESSAGE_OVERHEAD_BYTES: usize = 64;
 
 /// The open streams of one kind. Each carries a `W`, with which the caller finds its writer.
 ///
@@ -56,7 +58,7 @@ pub(crate) enum Refused {
 }
 
 fn size(message: &Message) -> usize {
-    message.entries.iter().map(raft::Entry::size).sum::<usize>() + 64
+    message.entries.iter().map(raft::Entry::size).sum::<usize>() + MESSAGE_OVERHEAD_BYTES
 }
 
 pub(crate) fn is_proposal(message: &Message) -> bool {
@@ -65,12 +67,10 @@ pub(crate) fn is_proposal(message: &Message) -> bool {
 
 impl<W> Stream<W> {
     fn has_space(&self, message: &Message, bytes: usize) -> bool {
-        let fits = self.waiting_bytes == 0 || self.waiting_bytes + bytes <= WAITING_BYTES_MAX;
-        fits && if is_proposal(message) {
-            self.waiting.len() < PROPOSALS_MAX
-        } else {
-            self.others < WAITING_MAX
-        }
+        let has_bytes = self.waiting_bytes == 0 || self.waiting_bytes + bytes <= WAITING_BYTES_MAX;
+        let has_slot =
+            if is_proposal(message) { self.waiting.len() < PROPOSALS_MAX } else { self.others < WAITING_MAX };
+        has_bytes && has_slot
     }
 
     fn push(&mut self, message: Message, bytes: usize) {
@@ -99,8 +99,9 @@ impl<W: Default> Streams<W> {
         if is_proposal(&message) {
             self.proposals += 1;
         } else {
-            let others = self.open.iter_mut().enumerate().filter(|(at, _)| *at != best);
-            others.for_each(|(_, stream)| stream.push(message.clone(), bytes));
+            for (_, stream) in self.open.iter_mut().enumerate().filter(|(at, _)| *at != best) {
+                stream.push(message.clone(), bytes);
+            }
         }
         self.open[best].push(message, bytes);
         Ok(())
@@ -121,14 +122,21 @@ impl<W: Default> Streams<W> {
     pub fn attach(&mut self, is_from_peer_host: bool) -> u64 {
         let mut has_older = false;
         self.retain(|stream| {
-            stream.is_from_peer_host != is_from_peer_host || !std::mem::replace(&mut has_older, true)
+            if stream.is_from_peer_host != is_from_peer_host {
+                return true;
+            }
+            let is_oldest = !has_older;
+            has_older = true;
+            is_oldest
         });
+
         self.newest += 1;
         let mut new = Stream { number: self.newest, is_from_peer_host, ..Stream::default() };
         if let Some(oldest) =
             self.open.iter_mut().find(|stream| stream.is_from_peer_host == is_from_peer_host)
         {
-            (new.waiting, new.waiting_bytes) = (oldest.waiting.clone(), oldest.waiting_bytes);
+            new.waiting = oldest.waiting.clone();
+            new.waiting_bytes = oldest.waiting_bytes;
             new.others = oldest.others;
             if self.copies_proposals {
                 self.proposals += new.proposals();
@@ -137,6 +145,7 @@ impl<W: Default> Streams<W> {
                 oldest.waiting_bytes = oldest.waiting.iter().map(size).sum();
             }
         }
+
         self.open.push(new);
         self.assert_invariants();
         self.newest
@@ -180,8 +189,11 @@ impl<W: Default> Streams<W> {
             && let Some(message) = stream.waiting.pop_front()
         {
             bytes += size(&message);
-            self.proposals -= usize::from(is_proposal(&message));
-            stream.others -= usize::from(!is_proposal(&message));
+            if is_proposal(&message) {
+                self.proposals -= 1;
+            } else {
+                stream.others -= 1;
+            }
             into.push(message);
         }
         stream.waiting_bytes -= bytes;
