@@ -15,7 +15,8 @@ pub(crate) struct AccessChanges {
 impl AccessChanges {
     /// Returns the index of the last such change since the previous call.
     pub(crate) fn find(&mut self, raft: &Raft) -> Option<Index> {
-        let after = std::mem::replace(&mut self.seen, raft.committed()).max(raft.persisted_index());
+        let seen = std::mem::replace(&mut self.seen, raft.committed());
+        let after = seen.max(raft.persisted_index());
         if after >= raft.committed() || raft.soft_state().role != Role::Leader {
             return None;
         }
@@ -24,12 +25,21 @@ impl AccessChanges {
 }
 
 fn changes_access(entry: &Entry) -> bool {
+    if entry.changes_members() {
+        return true;
+    }
+
     let mut data = &entry.data[..];
-    let mut fields = std::iter::from_fn(|| {
-        let (number, kind) = (!data.is_empty()).then(|| decode_key(&mut data))?.ok()?;
-        skip_field(kind, number, &mut data, DecodeContext::default()).ok().map(|()| number)
-    });
-    entry.changes_members() || fields.any(|number| AUTH_FIELDS.contains(&number))
+    while !data.is_empty() {
+        let Ok((number, wire_type)) = decode_key(&mut data) else { return false };
+        if skip_field(wire_type, number, &mut data, DecodeContext::default()).is_err() {
+            return false;
+        }
+        if AUTH_FIELDS.contains(&number) {
+            return true;
+        }
+    }
+    false
 }
 
 #[cfg(test)]

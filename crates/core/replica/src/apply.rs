@@ -238,7 +238,10 @@ impl Applier {
     ) -> Result<AppliedEntry<C>, Fatal> {
         let Entry { index, term, .. } = *next.entry;
         assert!(index <= self.index.next(), "entry {index} would be applied after entry {}", self.index);
-        let (mut client, mut conf_change, mut lease_clock_start) = (None, None, None);
+
+        let mut client = None;
+        let mut conf_change = None;
+        let mut lease_clock_start = None;
         let outcome = if next.entry.changes_members() {
             let (outcome, change) = apply_conf_change(&mut self.store, next.entry);
             let twice = outcome.is_replay && self.mutation.is(Mutation::ConfChangeTwice);
@@ -251,16 +254,7 @@ impl Applier {
                 client.is_some()
             });
             if let Err(error @ ApplyError::Fatal(kind, _)) = &outcome.result {
-                if self.store.reader().kv().peek_damage().is_some_and(|damage| damage.is_lost_record()) {
-                    // The member ends with the first error, also if the disk fails here.
-                    let _ = self.database.mark_incomplete();
-                }
-                let what = "failed to apply a committed entry";
-                let finding = match kind {
-                    store::FatalKind::UnreadableRecord => Some(crate::Finding::DamagedDatabase),
-                    store::FatalKind::UnsupportedEntry => None,
-                };
-                return Err(Fatal { what, error: error.to_string(), finding });
+                return Err(self.fail_entry(error, kind));
             }
             if self.awaits_first_request && !next.entry.data.is_empty() {
                 self.begin_history(&next.entry.data);
@@ -270,18 +264,39 @@ impl Applier {
             }
             EntryOutcome::Request(outcome)
         };
+
         // Tools read members, auth and versions from the file.
-        if !matches!(&outcome, EntryOutcome::Request(done) if !done.auth_changed && done.cluster_version.is_none())
-        {
+        let is_read_by_tools = match &outcome {
+            EntryOutcome::Request(request) => request.auth_changed || request.cluster_version.is_some(),
+            EntryOutcome::ConfChange(_) => true,
+        };
+        if is_read_by_tools {
             self.intervals_left = 0;
         }
+
         assert!(index.0 <= self.store.consistent_index(), "a restart would repeat entry {index}");
-        (self.index, self.term) = (index, term);
+        self.index = index;
+        self.term = term;
         self.unsealed += 1;
         if !self.pins.is_empty() {
             self.deliver_pins()?;
         }
         Ok(AppliedEntry { index, term, outcome, client, conf_change, lease_clock_start })
+    }
+
+    /// Returns the error with which the member ends after the store has failed to apply an entry.
+    #[cold]
+    fn fail_entry(&self, error: &ApplyError, kind: &store::FatalKind) -> Fatal {
+        if self.store.reader().kv().peek_damage().is_some_and(|damage| damage.is_lost_record()) {
+            // The member ends with the first error, also if the disk fails here.
+            let _ = self.database.mark_incomplete();
+        }
+
+        let finding = match kind {
+            store::FatalKind::UnreadableRecord => Some(crate::Finding::DamagedDatabase),
+            store::FatalKind::UnsupportedEntry => None,
+        };
+        Fatal { what: "failed to apply a committed entry", error: error.to_string(), finding }
     }
 
     #[cold]
@@ -365,19 +380,7 @@ impl Applier {
                 self.store.start_defragment();
                 self.starts_defragmentation = !self.mutation.is(Mutation::DefragmentationNotScheduled);
             }
-            ControlJob::IntervalPassed => {
-                self.is_interval_running = false;
-                self.intervals_left = self.intervals_left.saturating_sub(1);
-                let has_applied = std::mem::replace(&mut self.interval_index, self.index) != self.index;
-                // On a slow disk, the next write would wait behind the sync that a pause causes.
-                let is_idle = !has_applied && !self.synced.is_syncing();
-                self.idle_intervals = if is_idle { self.idle_intervals.saturating_add(1) } else { 0 };
-                if self.intervals_left == 0 || self.idle_intervals >= PAUSE_INTERVALS || !self.is_small() {
-                    self.seal();
-                } else if is_idle {
-                    results.inputs.push(node::Input::SyncCommit);
-                }
-            }
+            ControlJob::IntervalPassed => self.end_interval(results),
             ControlJob::Committed(number) => {
                 assert!(number <= self.sealed, "buffer {number} is committed before it is sealed");
                 // A blocking commit or a restore may have overtaken this report, so `committed` must not fall back to it.
@@ -388,6 +391,24 @@ impl Applier {
             ControlJob::Stop => self.commit()?,
         }
         Ok(None)
+    }
+
+    /// Seals the write buffer at the end of a commit interval, unless the buffer is small and may stay open.
+    fn end_interval<C>(&mut self, results: &mut ApplyResults<C>) {
+        self.is_interval_running = false;
+        self.intervals_left = self.intervals_left.saturating_sub(1);
+
+        let has_applied = self.interval_index != self.index;
+        self.interval_index = self.index;
+        // On a slow disk, the next write would wait behind the sync that a pause causes.
+        let is_idle = !has_applied && !self.synced.is_syncing();
+        self.idle_intervals = if is_idle { self.idle_intervals.saturating_add(1) } else { 0 };
+
+        if self.intervals_left == 0 || self.idle_intervals >= PAUSE_INTERVALS || !self.is_small() {
+            self.seal();
+        } else if is_idle {
+            results.inputs.push(node::Input::SyncCommit);
+        }
     }
 
     /// Records a change of leadership. Stops the lease clock if this member no longer leads in the same term.
@@ -478,7 +499,8 @@ impl Applier {
     /// Returns whether a compaction has used up its share of the next commit.
     fn is_full_of_deletes(&self) -> bool {
         let cost = self.store.backend().pending_prune_cost();
-        cost >= self.prune_cost_max() || cost >= GENTLE_PRUNE_COST_MAX && self.sealed < self.gentle_until
+        let is_gentle = self.sealed < self.gentle_until;
+        cost >= self.prune_cost_max() || (is_gentle && cost >= GENTLE_PRUNE_COST_MAX)
     }
 
     fn prune_cost_max(&self) -> usize {
@@ -551,6 +573,7 @@ impl Applier {
         if self.is_overfull() && self.index <= self.synced.get() {
             self.commit()?;
         }
+
         let starts_interval =
             self.store.pending_ops() > 0 && !self.is_interval_running && !self.is_committing();
         self.is_interval_running |= starts_interval;
@@ -558,12 +581,15 @@ impl Applier {
             && !self.is_compaction_scheduled
             && !self.mutation.is(Mutation::CompactionNotScheduled);
         if starts_compaction {
-            (self.is_compaction_scheduled, self.gentle_until) = (true, self.sealed + GENTLE_COMMITS);
+            self.is_compaction_scheduled = true;
+            self.gentle_until = self.sealed + GENTLE_COMMITS;
         }
+
         assert!(
             self.to_commit.is_none_or(|buffer| buffer.number == self.sealed),
             "the commit thread would report the wrong buffer"
         );
+
         let committed = self.committed;
         let snapshots = self.snapshots.extract_if(.., |(number, _)| *number <= committed);
         let durable = if self.mutation.is(Mutation::FlushedBeforeCommit) { self.sealed } else { committed };
@@ -592,16 +618,17 @@ impl Applier {
                 return Ok(Compaction::Reading);
             }
         }
+
         let Database { disk, dir, .. } = &self.database;
-        let (free_bytes, batch_bytes) =
-            (disk.free_bytes(dir).unwrap_or(u64::MAX), self.prune_cost_max() as u64);
+        let free_bytes = disk.free_bytes(dir).unwrap_or(u64::MAX);
+        let batch_bytes = self.prune_cost_max() as u64;
         // If space is short, each step is committed alone, so that the next one can reuse the pages that it frees.
         let is_short = free_bytes < disk::with_reserve(2 * batch_bytes);
-        if self.is_committing()
-            && (self.is_full_of_deletes() || is_short && self.committed < self.flush_target)
-        {
+        let awaits_previous_step = is_short && self.committed < self.flush_target;
+        if self.is_committing() && (self.is_full_of_deletes() || awaits_previous_step) {
             return Ok(Compaction::Delayed);
         }
+
         let has_room = || match disk.copies_on_write(dir) {
             true => free_bytes >= batch_bytes,
             // A step writes about a quarter of a batch, to free pages if there are any.
@@ -610,9 +637,10 @@ impl Applier {
                 free_bytes + file.size_bytes().saturating_sub(file.size_in_use_bytes()) >= batch_bytes / 3
             }
         };
-        if is_short && !has_room() || self.would_fill_volume(free_bytes) {
+        if (is_short && !has_room()) || self.would_fill_volume(free_bytes) {
             return Ok(Compaction::Postponed);
         }
+
         let more = self.store.maintain(budget).map_err(Fatal::with_context("failed to compact"))?;
         if is_short && self.store.backend().pending_prune_cost() > 0 {
             self.seal_soon();
@@ -624,7 +652,8 @@ impl Applier {
     /// Returns whether a compaction would take the space that the log needs. While a long reader such as a snapshot holds the
     /// old pages, each step grows the file, and no quota stops that.
     fn would_fill_volume(&self, free_bytes: u64) -> bool {
-        let (Database { disk, dir, .. }, file) = (&self.database, self.store.reader());
+        let Database { disk, dir, .. } = &self.database;
+        let file = self.store.reader();
         self.store.backend().reader().commits_since_oldest_reader() > 2
             && free_bytes < disk.volume(dir).reserve_bytes(true) / 4
             && file.size_bytes() < file.size_held_bytes() + self.prune_cost_max() as u64
@@ -665,6 +694,7 @@ impl Applier {
             results.inputs.push(node::Input::SnapshotSent { peer: message.to, ok: false });
             return Ok(());
         }
+
         // Without this commit, the follower would continue after entries that its copy of the database lacks.
         if !self.mutation.is(Mutation::SnapshotAheadOfItsCopy) {
             self.commit()?;
@@ -679,13 +709,16 @@ impl Applier {
         let mut store = Store::open(self.database.open()?, self.store.options_mut().clone())?;
         let members = Record::of(snapshot).admit(&store::Inspection::of(store.backend())?);
         let members = members.map_err(|what| store::Error::Damaged { bucket: "members", what })?;
+
         // Watchers would miss events. After a restart, they learn that their revision does not exist.
-        let (received, own) = (store.revision(), self.store.revision());
+        let received = store.revision();
+        let own = self.store.revision();
         if received < own {
             let what =
                 format!("the leader's database has revision {received}, but this member has served {own}");
             return Err(store::Error::Damaged { bucket: "key", what });
         }
+
         if members != *store.members() {
             store.correct_members(members);
         }
@@ -698,6 +731,7 @@ impl Applier {
         let was_defragmenting = self.store.is_defragmenting();
         let keeps_origin =
             self.mutation.is(Mutation::OriginKeptAfterSnapshot) && self.store.reader().owns_nospace();
+
         let adopted = self.database.adopt_received(snapshot.index);
         adopted.map_err(Fatal::with_context("failed to open snapshot backend"))?;
         let restored = self.open_received(snapshot);
@@ -706,17 +740,21 @@ impl Applier {
             .map_err(Fatal::with_context("failed to restore from a snapshot"))?;
         assert!(snapshot.index.0 <= self.store.consistent_index(), "the store is behind its snapshot");
         debug_assert_eq!(self.store.pending_ops(), 0, "the restored state is not completely committed");
-        (self.index, self.term) = (snapshot.index, snapshot.term);
+
+        self.index = snapshot.index;
+        self.term = snapshot.term;
         if keeps_origin {
             let member = self.store.options_mut().member_id;
             self.store.claim_nospace(member);
         }
         self.awaits_first_request = false;
+
         if was_defragmenting {
             // The received file has the free pages of the leader's.
             self.store.start_defragment();
             self.starts_defragmentation = true;
         }
+
         // These snapshots are obsolete: the WAL already has the record of a newer one.
         self.snapshots.clear();
         self.all_committed();
@@ -731,7 +769,8 @@ impl Applier {
 /// Applies an entry that changes the membership, and returns the change that it contains. An entry that etcd cannot
 /// apply, such as a `ConfChangeV2`, leaves the membership unchanged, and no change is returned.
 pub fn apply_conf_change(store: &mut Store, entry: &Entry) -> (ConfChangeOutcome, Option<ConfChange>) {
-    let (index, term) = (entry.index.0, entry.term.0);
+    let index = entry.index.0;
+    let term = entry.term.0;
     match wal::codec::conf_change_of(entry) {
         Ok((change, stored)) => (store.apply_conf_change(index, term, &stored), Some(change)),
         Err(error) => (store.refuse_conf_change(index, term, error.to_string()), None),

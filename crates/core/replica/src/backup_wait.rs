@@ -42,7 +42,9 @@ impl BackupWait {
 
     /// Ends the current wait, if there is one.
     pub fn end(&mut self) {
-        self.ended.extend(self.since.take().map(|since| since..self.now));
+        if let Some(since) = self.since.take() {
+            self.ended.push_back(since..self.now);
+        }
     }
 }
 

@@ -42,9 +42,9 @@ impl DeferredJobs {
     pub fn admit(&mut self, job: ApplyJob) -> Option<ApplyJob> {
         match job {
             _ if self.jobs.is_empty() => Some(job),
-            // The compaction needs these.
+            // The compaction cannot go on without these reports.
             ApplyJob::Control(ControlJob::Committed(_) | ControlJob::IntervalPassed) => Some(job),
-            // Its caller would take a defragmentation that has not begun for a finished one.
+            // The requester would mistake a defragmentation that has not begun for a finished one.
             ApplyJob::Control(ControlJob::Defragment) => Some(job),
             ApplyJob::Control(ControlJob::Stop) => {
                 // The next start finds the entries in the log.

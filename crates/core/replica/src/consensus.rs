@@ -112,6 +112,7 @@ impl Consensus {
         if log_status.is_just_restored(snapshot, raft.term_at(raft.last_index()).unwrap_or_default()) {
             node.mark_restored();
         }
+
         let synced = SyncedIndex::default();
         synced.advance(node.raft().committed());
         Consensus {
@@ -174,12 +175,18 @@ impl Consensus {
         inputs: Vec<Input>,
         may_block: bool,
     ) -> Vec<Input> {
-        queued.into_iter().for_each(|input| self.step(input));
+        for input in queued {
+            self.step(input);
+        }
+
         let is_idle = self.unpersisted.is_none() && !self.node.waits_for_apply();
         if self.node.leads_single_member_cluster() && !(may_block && is_idle) {
             return if self.mutation.is(Mutation::InputsForgotten) { Vec::new() } else { inputs };
         }
-        inputs.into_iter().for_each(|input| self.step(input));
+
+        for input in inputs {
+            self.step(input);
+        }
         Vec::new()
     }
 
@@ -193,13 +200,15 @@ impl Consensus {
     /// work.
     pub fn take_output(&mut self) -> &Output {
         self.output = self.node.take_output();
-        let (committed, persisted) = (self.node.raft().committed(), self.node.raft().persisted_index());
+        let committed = self.node.raft().committed();
+        let persisted = self.node.raft().persisted_index();
         self.synced.advance(if self.mutation.is(Mutation::DatabaseAheadOfLog) {
             committed
         } else {
             committed.min(persisted)
         });
         self.synced.set_syncing(persisted < self.node.raft().last_index());
+
         let is_only_member = self.node.leads_single_member_cluster();
         self.writes_inline = is_only_member && self.unpersisted.is_none() && self.output.persist.is_some();
         self.update_local_reads(is_only_member || self.mutation.is(Mutation::ReadWithoutQuorum));
@@ -216,16 +225,23 @@ impl Consensus {
         }
     }
 
+    /// Follows a change of [`raft::Raft::loss`]. The stored loss ends only when the regained entries are synced.
     #[cold]
     fn follow_loss(&mut self) -> Option<Work> {
         let raft = self.node.raft();
-        if raft.loss().is_none() && self.synced.get() < *self.regained.get_or_insert(raft.committed()) {
-            return None;
+        if raft.loss().is_none() {
+            let regained = *self.regained.get_or_insert(raft.committed());
+            if self.synced.get() < regained {
+                return None;
+            }
         }
-        (self.loss, self.regained) = (raft.loss(), None);
+
+        self.loss = raft.loss();
+        self.regained = None;
         Some(Work::Loss(self.loss))
     }
 
+    /// Returns [`Work::OnlyCopy`] if a conflict with the log of a leader has begun or ended.
     #[cold]
     fn follow_conflict(&mut self) -> Option<Work> {
         let raft = self.node.raft();
@@ -265,6 +281,7 @@ impl Consensus {
                 node::Contradiction::OtherHistory => Finding::OtherHistory,
             }));
         }
+
         let output = &mut self.output;
         if std::mem::take(&mut output.elects_early) {
             return Some(Work::EarlyElection);
@@ -279,6 +296,7 @@ impl Consensus {
             self.sickness = self.node.sickness();
             return Some(Work::Sickness(self.sickness));
         }
+
         if !output.send.is_empty() {
             if let Some(index) = self.access_changes.find(self.node.raft()) {
                 return Some(Work::AccessChange(index));
@@ -294,6 +312,7 @@ impl Consensus {
         if let Some(read) = output.read_log.pop() {
             return Some(Work::Files(FileJob::Read(read)));
         }
+
         if !output.events.is_empty() || output.suspicious.is_some() {
             let events = std::mem::take(&mut output.events);
             return Some(Work::Log { events, suspicious: output.suspicious.take() });
@@ -302,16 +321,20 @@ impl Consensus {
             self.leadership = Some(state);
             return Some(Work::Leadership(state));
         }
+
         if let Some((job, inline)) = self.next_apply_job() {
             return Some(Work::Apply { job, inline });
         }
         let output = &mut self.output;
         if !output.reads.is_empty() || !output.failed.is_empty() {
-            let (reads, failed) = (std::mem::take(&mut output.reads), std::mem::take(&mut output.failed));
+            let reads = std::mem::take(&mut output.reads);
+            let failed = std::mem::take(&mut output.failed);
             return Some(Work::Respond { reads, failed });
         }
+
         let sleep = if self.node.waits_for_apply() { Sleep::Light } else { Sleep::Deep };
-        if std::mem::replace(&mut self.sleep, sleep) != sleep {
+        if self.sleep != sleep {
+            self.sleep = sleep;
             return Some(Work::Sleep(sleep));
         }
         self.next_write()
@@ -339,20 +362,17 @@ impl Consensus {
             let job = take.or_else(|| output.send_snapshot.pop().map(send));
             return job.map(|job| (job.into(), false));
         }
+
         let inline = output.snapshot_due.is_none() && !self.writes_inline;
         if inline && self.mutation.is(Mutation::AppliedTwice) {
             // Once per process: the thread that steps the node and the apply thread both apply these entries.
             self.mutation = InjectedMutation::default();
             self.writes_inline = true;
-            return Some((
-                ApplyJob::Entries(EntryBatch::new(output.apply.clone(), self.node.last_missed())),
-                true,
-            ));
+            let batch = EntryBatch::new(output.apply.clone(), self.node.last_missed());
+            return Some((ApplyJob::Entries(batch), true));
         }
-        Some((
-            ApplyJob::Entries(EntryBatch::new(std::mem::take(&mut output.apply), self.node.last_missed())),
-            inline,
-        ))
+        let batch = EntryBatch::new(std::mem::take(&mut output.apply), self.node.last_missed());
+        Some((ApplyJob::Entries(batch), inline))
     }
 
     /// Returns whether the thread that steps the node may execute this job. This is the case if it takes less time than
@@ -373,6 +393,7 @@ impl Consensus {
         {
             return false;
         }
+
         if self.node.leads_single_member_cluster() {
             return true;
         }

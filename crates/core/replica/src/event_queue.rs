@@ -80,7 +80,11 @@ impl<T> EventQueue<T> {
     }
 
     fn must_wake(&mut self) -> bool {
-        self.streams > 0 && !std::mem::replace(&mut self.is_woken, true)
+        if self.streams == 0 || self.is_woken {
+            return false;
+        }
+        self.is_woken = true;
+        true
     }
 }
 

@@ -40,7 +40,7 @@ impl LeasedKeys for store::StoreReader {
 pub(crate) struct ExpiryQueue {
     /// TTL, number of keys and id. The lease with the shortest TTL is first, because a delay matters most to its owner.
     waiting: BTreeSet<(i64, usize, i64)>,
-    /// Those whose renewal waits for the revocation, and holds up the other renewals of its stream.
+    /// The leases whose renewal waits for the revocation, and holds up the other renewals of its stream.
     awaited: BTreeSet<i64>,
     next_round_ms: u64,
     /// [`LeasedKeys::attachments`] at the last round, while leases wait.
@@ -57,14 +57,19 @@ impl ExpiryQueue {
     pub fn pass(&mut self, mut expired: Vec<i64>, keys: &impl LeasedKeys, now_ms: u64) -> Vec<i64> {
         expired.retain(|&id| {
             let count = keys.count(id);
-            self.waiting.extend((count > FEW_KEYS).then(|| (keys.ttl(id), count, id)));
+            if count > FEW_KEYS {
+                self.waiting.insert((keys.ttl(id), count, id));
+            }
             count <= FEW_KEYS
         });
+
         let awaited = std::mem::take(&mut self.awaited);
         if !awaited.is_empty() {
             expired.extend(self.waiting.iter().map(|(_, _, id)| *id).filter(|id| awaited.contains(id)));
             self.waiting.retain(|(_, _, id)| !awaited.contains(id));
-            self.attachments = self.attachments.filter(|_| !self.waiting.is_empty());
+            if self.waiting.is_empty() {
+                self.attachments = None;
+            }
         }
         if self.wait_ms(now_ms) != Some(0) {
             return expired;

@@ -210,14 +210,18 @@ impl SnapshotFiles {
                 self.purges_log = true;
                 self.is_short_of_room = true;
             }
-            FileJob::Purge => (self.purges_log, self.purges_snapshots) = (true, true),
+            FileJob::Purge => {
+                self.purges_log = true;
+                self.purges_snapshots = true;
+            }
             FileJob::Hold(index) => {
                 self.held = index;
                 // The database may need the room that the backup has released.
                 self.purges_log |= self.is_short_of_room || self.backup_wait.is_waiting();
             }
             FileJob::HoldForFollowers(hold) => {
-                (self.followers, self.purges_log) = (hold, true);
+                self.followers = hold;
+                self.purges_log = true;
                 if hold.first.is_none() {
                     self.tails.clear();
                 }
@@ -276,6 +280,8 @@ impl SnapshotFiles {
         // Writes wait for snapshots, and thus for these purges.
         let must_purge =
             self.is_short_of_room && (self.purges_log || self.purges_snapshots) && !self.is_stopping;
+        let is_turn_of_purge = self.was_reading && self.purges_log;
+
         if self.encoded.is_some() {
             Some(FileStep::SaveSnapshot)
         } else if !self.snapshots.is_empty() && !must_purge {
@@ -284,7 +290,7 @@ impl SnapshotFiles {
             None
         } else if self.remove_received_below.is_some() {
             Some(FileStep::RemoveReceived)
-        } else if !(self.reads.is_empty() || (self.was_reading && self.purges_log)) {
+        } else if !self.reads.is_empty() && !is_turn_of_purge {
             Some(FileStep::ReadLog)
         } else if self.purges_log {
             Some(FileStep::PurgeLog)
@@ -378,18 +384,21 @@ impl SnapshotFiles {
     /// Executes the next step. See [`FileStep::is_fatal`] for errors.
     pub fn step(&mut self) -> Result<FileOutput, wal::Error> {
         let mut output = FileOutput::default();
-        let (disk, dir) = (self.disk.as_ref(), &self.snap_dir);
+        let disk = self.disk.as_ref();
+        let dir = &self.snap_dir;
         let step = self.next_step();
         self.was_reading = step == Some(FileStep::ReadLog);
+
         match step {
             Some(FileStep::EncodeSnapshot) => {
                 self.encoded = self.snapshots.pop_front().map(EncodedSnapshot::new);
             }
             Some(FileStep::SaveSnapshot) => {
                 if let Some(snapshot) = self.encoded.take() {
-                    let record = match self.mutation.is(Mutation::SnapshotRecordWithoutFile) {
-                        true => SnapshotRecord::from_snapshot(&snapshot.snapshot),
-                        false => snapshot.save(disk, dir)?,
+                    let record = if self.mutation.is(Mutation::SnapshotRecordWithoutFile) {
+                        SnapshotRecord::from_snapshot(&snapshot.snapshot)
+                    } else {
+                        snapshot.save(disk, dir)?
                     };
                     self.remove_received_below = Some(record.index);
                     output.record = Some(record);

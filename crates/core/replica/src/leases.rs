@@ -125,7 +125,8 @@ impl Lessor {
     pub fn observe_log(&mut self, raft: &Raft) {
         self.revoking.retain(|_, index| *index > raft.applied_index());
         if raft.soft_state().role == Role::Leader {
-            let after = std::mem::replace(&mut self.observed, raft.committed()).max(raft.applied_index());
+            let observed = std::mem::replace(&mut self.observed, raft.committed());
+            let after = observed.max(raft.applied_index());
             let entries = raft.committed_after(after);
             self.revoking.extend(entries.filter_map(|entry| Some((revoked_lease(entry)?, entry.index))));
         }
@@ -174,6 +175,7 @@ impl Lessor {
         if !self.clock.is_primary() || due.term != current_term {
             return None;
         }
+
         due.expired.retain(|id| self.clock.has_ended(now_ms, *id));
         let checkpoints = self.clock.checkpoints(now_ms, CHECKPOINTS_MAX);
         if !checkpoints.is_empty() {

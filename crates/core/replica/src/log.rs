@@ -178,7 +178,7 @@ impl LogWriter {
                 let group = std::mem::take(&mut self.group);
                 output.persisted = group.seq;
                 output.send = group.send;
-                // After a stall, thousands of them would overflow the queue of the transport.
+                // After a stall, thousands of acknowledgements would overflow the queue of the transport.
                 node::keep_last_ack(&mut output.send);
                 output.released = self.wal.release();
             }
@@ -206,9 +206,12 @@ impl LogWriter {
         if self.mutation.is(Mutation::HardStateForgotten) {
             write.hard_state = None;
         }
-        if let Some(state) = write.hard_state.as_mut().filter(|_| self.mutation.is(Mutation::VoteForgotten)) {
+        if self.mutation.is(Mutation::VoteForgotten)
+            && let Some(state) = &mut write.hard_state
+        {
             state.vote = MemberId::NONE;
         }
+
         self.wal.assert_follows(write.hard_state.as_ref(), &write.entries);
         self.wal.append(write.hard_state.as_ref(), &write.entries)?;
         if self.mutation.is(Mutation::MessagesBeforeSync)
@@ -221,6 +224,7 @@ impl LogWriter {
         {
             output.persisted = Some(write.seq);
         }
+
         self.group.seq = Some(write.seq);
         self.group.must_sync |= write.must_sync;
         if self.group.send.is_empty() {

@@ -130,7 +130,7 @@ pub enum Mutation {
     RepairForgetsVote,
     /// A leader sends snapshots although its database is damaged or disputed.
     SuspectSendsSnapshot,
-    /// An unconfirmed copy counts as a witness against another member.
+    /// An unconfirmed copy counts as an independent voter against another member.
     CopyCountedAsWitness,
     /// A restart forgets that the database is damaged or disputed.
     VerdictNotSaved,

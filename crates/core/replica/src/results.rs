@@ -176,6 +176,7 @@ impl<C> ApplyResults<C> {
                 ApplyResponse::ConfChange(outcome.result)
             }
         };
+
         if let Some(client) = client {
             self.responses.push((client, response));
         }

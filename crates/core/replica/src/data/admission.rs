@@ -35,13 +35,13 @@ impl Record<'_> {
                 database.index
             ));
         }
+
         let is_joint = !conf_state.voters_outgoing.is_empty() || !conf_state.learners_next.is_empty();
-        if is_joint
-            || conf_state.contains(MemberId::NONE)
-            || conf_state.learners.iter().any(|id| conf_state.voters.contains(id))
-        {
+        let has_voting_learner = conf_state.learners.iter().any(|id| conf_state.voters.contains(id));
+        if is_joint || conf_state.contains(MemberId::NONE) || has_voting_learner {
             return Err("the snapshot has a configuration that no member creates".into());
         }
+
         // A leader of Go etcd that still replays its log sends a newer database, whose changes are not known yet.
         if database.index > index.0 && !same_roles(&self.base(database), &database.members) {
             return Err(format!("the database has other members than its snapshot at {index}"));
@@ -60,9 +60,11 @@ impl Record<'_> {
             let mut members = self.base(database);
             // Without the addresses from the snapshot's file, only the database tells which additions were refused.
             let has_addresses = members.list.values().all(|member| !member.peer_urls.is_empty());
-            self.changes(database.index)
-                .filter(|change| has_addresses || stored.is_known_id(change.node_id()))
-                .for_each(|change| members.replay_within(&change, learners_max(change.node_id())));
+            for change in self.changes(database.index) {
+                if has_addresses || stored.is_known_id(change.node_id()) {
+                    members.replay_within(&change, learners_max(change.node_id()));
+                }
+            }
             members
         };
         let mut logged = replay(&|_| self.learners_max);
@@ -70,12 +72,16 @@ impl Record<'_> {
             // `--max-learners` may have changed, so the database tells which learners were accepted.
             logged = replay(&|id| if stored.is_known_id(id) { usize::MAX } else { 0 });
         }
+
         let is_unrecorded = self.snapshot.index.0 > 0 && self.snapshot.conf_state.voters.is_empty();
         if is_unrecorded || logged.list.is_empty() {
             return Ok(stored.clone());
         }
+
         let mut members = Members { list: BTreeMap::new(), ..stored.clone() };
-        members.removed.extend(logged.removed.iter().filter(|_| database.is_legacy));
+        if database.is_legacy {
+            members.removed.extend(logged.removed.iter());
+        }
         for (id, logged) in logged.list {
             let member = match stored.list.get(&id).cloned() {
                 Some(own) if !database.is_legacy => Member { is_learner: logged.is_learner, ..own },

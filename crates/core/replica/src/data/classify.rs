@@ -1,4 +1,5 @@
-//! Tells what an error says about the data. The matches have no wildcard, so a new error must be placed.
+//! Maps errors to findings about the data. The matches have no wildcard, so each new error must be classified.
+
 use crate::{DataDirError, Finding};
 
 /// An error that can end a member.

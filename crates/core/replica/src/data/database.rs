@@ -18,6 +18,10 @@ const OTHER_CLUSTER_FILE: &str = "rival-urls";
 pub const BUS_ERROR_MARKER: &str = "bus-error";
 /// Permissions of the directory.
 const DIR_PERMISSIONS: u32 = 0o700;
+/// Permissions of the markers and other files that a member creates.
+pub(crate) const FILE_PERMISSIONS: u32 = 0o600;
+/// Limit on the bytes that are read from [`OTHER_CLUSTER_FILE`].
+const OTHER_CLUSTER_BYTES_MAX: u64 = 64 << 10;
 
 /// Location, options and [`crate::DataStatus`] of the database. Clones share the data status.
 #[derive(Clone)]
@@ -69,7 +73,7 @@ impl Database {
     /// next start ask before it serves.
     pub fn other_cluster_urls(&self) -> io::Result<Vec<String>> {
         let file = self.disk.open(&self.dir.with_file_name(OTHER_CLUSTER_FILE), disk::Open::read())?;
-        let bytes = disk::read_what_is_left(&*file, 0, file.len()?.min(1 << 16) as usize);
+        let bytes = disk::read_what_is_left(&*file, 0, file.len()?.min(OTHER_CLUSTER_BYTES_MAX) as usize);
         Ok(String::from_utf8_lossy(&bytes).lines().map(String::from).collect())
     }
 
@@ -79,7 +83,7 @@ impl Database {
         if urls.is_empty() {
             return self.disk.remove(&path);
         }
-        self.disk.open(&path, disk::Open::truncate(0o600))?.write_at(urls.join("\n").as_bytes(), 0)
+        self.disk.open(&path, disk::Open::truncate(FILE_PERMISSIONS))?.write_at(urls.join("\n").as_bytes(), 0)
     }
 
     /// Creates the directory.
@@ -90,14 +94,14 @@ impl Database {
         disk::create_dir_synced(self.disk.as_ref(), &self.dir, DIR_PERMISSIONS)
     }
 
-    /// After SIGBUS, reads the whole file, so that a bad sector is an error and does not end the process again. The marker
-    /// goes if there is none, since the signal has other causes.
+    /// After SIGBUS, reads the whole file, so that a bad sector is an error and does not end the process again. Removes
+    /// the marker if all sectors are readable, because the signal also has other causes.
     pub fn check_after_bus_error(&self) -> Result<(), backend::Error> {
         let marker = self.dir.with_file_name(BUS_ERROR_MARKER);
         if self.disk.exists(&marker) {
             backend::check_sectors(&*self.disk, &self.path())?;
             if !self.options.read_only {
-                // If it stays, the next start only takes longer.
+                // If the marker stays, the next start only takes longer.
                 let _ = self.disk.remove(&marker);
             }
         }

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use disk::Open;
 use raft::{Index, Loss, MemberId, Term};
 
+use super::database::FILE_PERMISSIONS;
 use crate::{Bootstrapped, Condition, DataStatus, Database, LogStatus};
 
 /// The only marker beside the database. The others are in the directory above.
@@ -88,7 +89,9 @@ impl Database {
         };
         let mut files =
             BTreeSet::from_iter(names.iter().filter(is_marker).map(|name| self.dir.with_file_name(name)));
-        files.extend(data_status.is_damaged().then(|| self.dir.join(DAMAGED)));
+        if data_status.is_damaged() {
+            files.insert(self.dir.join(DAMAGED));
+        }
         Ok((data_status, files))
     }
 
@@ -96,12 +99,16 @@ impl Database {
     pub(super) fn write_markers(&self, old: &BTreeSet<PathBuf>, data_status: &DataStatus) -> io::Result<()> {
         let mut new =
             BTreeSet::from_iter(names_of(data_status).iter().map(|name| self.dir.with_file_name(name)));
-        new.extend(data_status.is_damaged().then(|| self.dir.join(DAMAGED)));
+        if data_status.is_damaged() {
+            new.insert(self.dir.join(DAMAGED));
+        }
+
         for path in new.difference(old) {
-            self.disk.open(path, Open::create(0o600))?;
+            self.disk.open(path, Open::create(FILE_PERMISSIONS))?;
             self.disk.sync_dir(disk::parent(path))?;
         }
-        // `DAMAGED` goes first. Alone, it would mean that the data is wrong.
+
+        // `DAMAGED` is removed first. If a crash left it without `UNREADABLE`, it would mean that the data is wrong.
         for path in old.iter().rev().filter(|path| !new.contains(*path)) {
             self.disk.remove(path)?;
             self.disk.sync_dir(disk::parent(path))?;
@@ -125,6 +132,7 @@ fn names_of(data_status: &DataStatus) -> Vec<String> {
     ];
     let mut names =
         Vec::from_iter(plain.iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name.to_string()));
+
     names.extend(
         data_status.opponents.iter().map(|(id, generation)| format!("{DISPUTE}{id:x}.{generation:x}")),
     );

@@ -49,8 +49,9 @@ impl Findings {
     }
 }
 
-/// A data directory as a rescue sees it: what a start finds in the markers and the log, and what lies behind the damage at
-/// which a start ends. The database is left to the caller, because a start maps it, and a bad sector would end the process.
+/// A data directory as the recovery tools see it: what a start finds in the markers and the log, and what lies behind
+/// the damage at which a start ends. The database is left to the caller, because a start maps it into memory, and a bad
+/// sector would then end the process.
 #[derive(Default)]
 pub struct Reading {
     /// All that is left of the log.
@@ -88,7 +89,8 @@ impl Reading {
     /// Returns the last entry that the member would apply at its next start, and why there may have been more.
     pub fn last_to_apply(&self, database: &Inspection) -> (u64, Option<String>) {
         let log = &self.log;
-        let (applied, member) = (database.index, log.ids.map_or(0, |(id, _)| id.0));
+        let applied = database.index;
+        let member = log.ids.map_or(0, |(id, _)| id.0);
         let is_foreign =
             log.contradicts(applied, database.term) || (applied > 0 && !database.members.is_known_id(member));
         if is_foreign {

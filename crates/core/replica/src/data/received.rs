@@ -9,6 +9,7 @@ use raft::{Index, MemberId, Message};
 
 use crate::Mutation;
 use crate::data::admission::Record;
+use crate::data::database::FILE_PERMISSIONS;
 use crate::mutation::InjectedMutation;
 
 /// Disk space that even a small database must leave free, for the entries that follow it.
@@ -70,7 +71,7 @@ impl ReceivedDatabase {
     ) -> io::Result<ReceivedDatabase> {
         // The next start removes files with this prefix.
         let path = dir.join(format!("tmp{number:016x}"));
-        let file = disk.open(&path, Open::create_new(0o600))?;
+        let file = disk.open(&path, Open::create_new(FILE_PERMISSIONS))?;
         let received = ReceivedDatabase {
             disk,
             dir,
@@ -145,9 +146,11 @@ impl ReceivedDatabase {
             .and_then(|found| Record::of(snapshot).admit(&found));
         admitted.map_err(|reason| io::Error::other(format!("{UNUSABLE_DATABASE}: {reason}")))?;
         let name = self.dir.join(wal::snap::received_db_name(self.index));
+
         let exists = self.disk.exists(&name);
         self.disk.rename(&self.path, &name)?;
-        (self.path, self.has_replaced) = (name, exists);
+        self.path = name;
+        self.has_replaced = exists;
         self.disk.sync_dir(&self.dir)?;
         self.is_needed = true;
         Ok(())

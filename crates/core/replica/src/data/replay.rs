@@ -10,6 +10,8 @@ use store::Store;
 /// The write buffer is committed at this size, or at this number of changes.
 const BUFFER_BYTES: usize = 16 << 20;
 const BUFFER_OPS: usize = 50_000;
+/// Number of records that one step of a compaction processes.
+const COMPACTION_STEP_RECORDS: usize = 1000;
 /// The default of `--bcrypt-cost`, for the plain passwords in entries of old releases.
 const BCRYPT_COST: u32 = 10;
 
@@ -47,7 +49,8 @@ pub(crate) fn apply_in_memory(store: &mut Store, entry: &Entry) -> Result<Option
         crate::apply_conf_change(store, entry);
         return Ok(None);
     }
-    let (index, term) = (entry.index.0, entry.term.0);
+    let index = entry.index.0;
+    let term = entry.term.0;
     let outcome = store.apply(store::Entry { index, term, data: &entry.data }, |_| false);
     match outcome.result {
         Err(error) if error.is_fatal() => Err(Error::Entry(index, error)),
@@ -71,6 +74,6 @@ fn maintain(store: &mut Store) -> Result<(), store::Error> {
         if !store.needs_maintenance() {
             return Ok(());
         }
-        store.maintain(1000)?;
+        store.maintain(COMPACTION_STEP_RECORDS)?;
     }
 }

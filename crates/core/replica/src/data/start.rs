@@ -161,7 +161,7 @@ pub enum FirstStart {
 pub struct DataDir {
     database: Database,
     log: LogFiles,
-    /// The flags with which a rescue finds the backup of the member.
+    /// The flags with which a recovery tool finds the backup of the member.
     backup_flags: Vec<String>,
 }
 
@@ -207,7 +207,7 @@ impl DataDir {
         Ok(findings)
     }
 
-    /// Fails while a rescue exchanges the files.
+    /// Fails while `etcdutl recover` or `etcdutl salvage` exchanges the files.
     fn check_fence(&self) -> Result<()> {
         if self.log.disk.exists(&self.log.dir.join(wal::FENCE)) {
             return Err(DataDirError::Damaged(

@@ -1,4 +1,5 @@
 //! What a member knows about its own files. [`super::markers`] preserves it.
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
@@ -109,7 +110,7 @@ pub struct DataStatus {
     /// makes their reads fail, so the condition is saved as [`Condition::Wrong`].
     #[serde(skip)]
     pub lacks_records: bool,
-    /// Not told to other members.
+    /// What is known about the log. It is not sent to other members.
     #[serde(skip)]
     pub log_status: LogStatus,
     /// The members that have other data, while it is not known who is right, each with the generation of that data.
@@ -119,12 +120,12 @@ pub struct DataStatus {
     /// Hash of the first request in the log. It tells apart clusters that were started with the same ids.
     #[serde(rename = "history")]
     pub first_request: Option<u64>,
-    /// Whether witnesses outside of this member's dispute have the data too. Not saved.
+    /// Whether independent voters outside of this member's dispute have the other data too. Not saved.
     #[serde(skip)]
     pub is_outvoted: bool,
-    /// The members that differ from all opponents too, and not from this member. Not saved.
+    /// The members that have the same disputes as this member, and none with it. Not saved.
     #[serde(skip)]
-    pub allies: BTreeSet<u64>,
+    pub same_side: BTreeSet<u64>,
     /// Number of times that the database was replaced with a copy.
     pub generation: u64,
 }
@@ -176,19 +177,20 @@ impl DataStatus {
 
     /// Returns whether a Raft snapshot may go to `receiver`, which `is_needed` if no quorum commits without it.
     ///
-    /// A disputed copy overwrites data that could show who is right, so only an outage justifies it. An opponent never
-    /// gets one, because its data may be the last that is right.
+    /// A disputed copy overwrites data that could show who is right, so only an outage justifies it. The other party of
+    /// a dispute never gets one, because its data may be the last that is right.
     pub fn sends_snapshot(&self, receiver: u64, is_needed: bool) -> bool {
-        !self.is_suspect() || self.is_disputed() && is_needed && !self.opponents.contains_key(&receiver)
+        !self.is_suspect() || (self.is_disputed() && is_needed && !self.opponents.contains_key(&receiver))
     }
 
-    /// Returns why a snapshot of `sender` must not replace the database, which may be the last good copy. An ally does not
-    /// have the data of an opponent, and [sends](DataStatus::sends_snapshot) only to regain a quorum.
+    /// Returns why a snapshot of `sender` must not replace the database, which may be the last good copy. A member on the
+    /// same side of a dispute does not have the other side's data, and [sends](DataStatus::sends_snapshot) a snapshot
+    /// only to regain a quorum.
     pub fn admit_snapshot(&self, sender: u64) -> Result<(), Finding> {
         if self.log_status.has_only_copy {
             return Err(Finding::OnlyCopy);
         }
-        if self.is_disputed() && !self.is_outvoted && !self.allies.contains(&sender) {
+        if self.is_disputed() && !self.is_outvoted && !self.same_side.contains(&sender) {
             return Err(Finding::Disputed);
         }
         Ok(())
@@ -295,8 +297,8 @@ impl Database {
 
     /// Ends the dispute with a member that asks for a copy, and so admits that it is damaged. It may be unable to start
     /// and say so in a comparison.
-    pub fn end_dispute(&self, opponent: u64) -> io::Result<()> {
-        self.update_status(|data_status| _ = data_status.opponents.remove(&opponent))
+    pub fn end_dispute(&self, member: u64) -> io::Result<()> {
+        self.update_status(|data_status| _ = data_status.opponents.remove(&member))
     }
 
     /// Records the result of a comparison that began with the data status `before`, unless that is outdated.
@@ -313,7 +315,8 @@ impl Database {
         self.update_status(|data_status| data_status.is_copy = true)?;
         replace()?;
         self.update_status(|data_status| {
-            let (first_request, generation) = (data_status.first_request, data_status.generation + 1);
+            let first_request = data_status.first_request;
+            let generation = data_status.generation + 1;
             *data_status = DataStatus {
                 is_copy: true,
                 first_request,
@@ -340,11 +343,13 @@ impl Database {
             Some(had) if had != was_marked => data_status.condition = saved.condition,
             Some(_) => {}
         }
+
         change(&mut data_status);
         data_status.lacks_records &= data_status.condition == Condition::Unreadable;
         lock(&self.data_status.current).clone_from(&data_status);
         self.data_status.is_damaged.store(data_status.is_damaged(), Ordering::Release);
         self.data_status.is_wrong.store(data_status.is_wrong(), Ordering::Release);
+
         if self.mutation.is(Mutation::VerdictNotSaved) {
             data_status =
                 DataStatus { condition: Condition::Sound, opponents: BTreeMap::new(), ..data_status };
@@ -358,7 +363,8 @@ impl Database {
 
 /// Returns the [`DataStatus::first_request`] of a log with this first request, which contains a member id and a time.
 pub(crate) fn hash_of(request: &[u8]) -> u64 {
-    request.iter().fold(0, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3))
+    const FNV_PRIME: u64 = 0x100_0000_01b3;
+    request.iter().fold(0, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(FNV_PRIME))
 }
 
 #[cfg(test)]

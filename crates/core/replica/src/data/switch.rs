@@ -5,6 +5,7 @@ use std::io;
 use raft::Index;
 use store::Store;
 
+use super::database::FILE_PERMISSIONS;
 use super::markers::{COPY, numbers};
 use crate::Database;
 
@@ -21,7 +22,7 @@ impl Database {
         let has_used_auth = store.reader().auth().revision > 1;
         let path = self.dir.with_file_name(format!("{SWITCHED}{:x}", last.0));
         if has_used_auth && !store.backend().had_fingerprints() && !self.disk.exists(&path) {
-            self.disk.open(&path, disk::Open::create(0o600))?;
+            self.disk.open(&path, disk::Open::create(FILE_PERMISSIONS))?;
             self.disk.sync_dir(disk::parent(&path))?;
         }
         Ok(())

@@ -116,7 +116,7 @@ impl OtherCluster {
     /// Returns whether it lists the member, by its id or by a peer URL.
     pub fn lists(&self, id: u64, urls: &[String]) -> bool {
         self.members.iter().any(|member| {
-            self.has_same_id && member.id == id || member.peer_urls.iter().any(|url| urls.contains(url))
+            (self.has_same_id && member.id == id) || member.peer_urls.iter().any(|url| urls.contains(url))
         })
     }
 }
@@ -191,6 +191,7 @@ impl Finding {
         if other.has_same_id && !is_unknown {
             return None;
         }
+
         let is_alone =
             bootstrapped == Bootstrapped::Alone && own.voters().count() == 1 && own.removed.is_empty();
         if !other.has_leader {
@@ -207,9 +208,9 @@ impl Finding {
     /// old releases of etcd list a learner as a voter after its update, and the quorums of both sides still overlap.
     pub fn of_learners(own: &Members, others: &[Vec<Member>]) -> Option<Finding> {
         let is_voter = |id| {
-            let witnesses =
+            let lists_with_voter =
                 others.iter().filter(|list| list.iter().any(|member| member.id == id && !member.is_learner));
-            2 * witnesses.count() >= own.list.len()
+            2 * lists_with_voter.count() >= own.list.len()
         };
         (own.learners().filter(|id| is_voter(*id)).count() > 1).then_some(Finding::FalseMembers)
     }

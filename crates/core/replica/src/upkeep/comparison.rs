@@ -3,8 +3,9 @@
 //! A member chooses an index ([`Rendezvous`]). All members pin their state when they have applied exactly that entry
 //! ([`PinRequest`]), and hash it. The member then judges only itself ([`Comparison`]).
 //!
-//! A *witness* is a voter whose database is neither known to be damaged nor an unconfirmed copy. Only a quorum of
-//! witnesses can show that another member is wrong.
+//! A voter is *independent* if its database is neither known to be damaged nor an unconfirmed copy. Only a quorum of
+//! independent voters can show that another member is wrong.
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use backend::SnapshotSource;
@@ -78,18 +79,26 @@ impl Roster {
         list: impl IntoIterator<Item = &'a store::Member>,
     ) {
         if let Some(before) = self.statuses.get(&id) {
-            self.replaced.extend((data_status.generation != before.generation).then_some(id));
+            if data_status.generation != before.generation {
+                self.replaced.insert(id);
+            }
             data_status.is_copy |= before.is_copy;
             if before.is_damaged() && !data_status.is_damaged() {
                 data_status.condition = before.condition;
             }
         }
         self.statuses.insert(id, data_status);
-        let list = list
-            .into_iter()
-            .filter(|member| !self.removed.contains(&member.id))
-            .inspect(|member| _ = self.listed.insert(member.id));
-        let voters: Vec<u64> = list.filter(|member| !member.is_learner).map(|member| member.id).collect();
+
+        let mut voters = Vec::new();
+        for member in list {
+            if self.removed.contains(&member.id) {
+                continue;
+            }
+            self.listed.insert(member.id);
+            if !member.is_learner {
+                voters.push(member.id);
+            }
+        }
         if voters.len() > self.voters.len() {
             self.voters = voters;
         }
@@ -122,8 +131,8 @@ impl Roster {
         self.has_quorum(|id, _| id != member)
     }
 
-    /// Returns the opponents in a data status, except those that have replaced the disputed database since.
-    fn opponents_of(&self, data_status: &DataStatus) -> impl Iterator<Item = u64> {
+    /// Returns the members that `data_status` disputes, except those that have replaced the disputed database since.
+    fn disputed_by(&self, data_status: &DataStatus) -> impl Iterator<Item = u64> {
         let is_kept = |id, generation| self.statuses.get(id).is_none_or(|now| now.generation <= generation);
         data_status
             .opponents
@@ -132,16 +141,13 @@ impl Roster {
             .map(|(id, _)| *id)
     }
 
-    /// Returns the [`DataStatus::allies`] of `member`, which has the status `own`.
-    fn allies_of(&self, member: u64, own: &DataStatus) -> BTreeSet<u64> {
-        let is_ally = |id: u64, other: &DataStatus| {
-            let has_same_opponents = own.opponents.iter().all(|(id, at)| other.opponents.get(id) == Some(at));
-            id != member
-                && other.is_disputed()
-                && has_same_opponents
-                && !other.opponents.contains_key(&member)
+    /// Returns the [`DataStatus::same_side`] of `member`, which has the status `own`.
+    fn same_side_as(&self, member: u64, own: &DataStatus) -> BTreeSet<u64> {
+        let is_on_same_side = |id: u64, other: &DataStatus| {
+            let has_same_disputes = own.opponents.iter().all(|(id, at)| other.opponents.get(id) == Some(at));
+            id != member && other.is_disputed() && has_same_disputes && !other.opponents.contains_key(&member)
         };
-        self.statuses.iter().filter(|(id, other)| is_ally(**id, other)).map(|(id, _)| *id).collect()
+        self.statuses.iter().filter(|(id, other)| is_on_same_side(**id, other)).map(|(id, _)| *id).collect()
     }
 
     /// Returns the newest known generation of the database of `member`.
@@ -154,7 +160,7 @@ impl Roster {
     /// lag too far to find the difference itself.
     fn accusers(&self, member: u64) -> BTreeSet<u64> {
         let accuses =
-            |other: &DataStatus| other.is_disputed() && self.opponents_of(other).any(|id| id == member);
+            |other: &DataStatus| other.is_disputed() && self.disputed_by(other).any(|id| id == member);
         let are_quorum = self.has_quorum(|_, other| accuses(other));
         self.statuses.iter().filter(|(_, other)| are_quorum && accuses(other)).map(|(id, _)| *id).collect()
     }
@@ -172,7 +178,7 @@ pub struct Agreement {
     pub digest: Digest,
     /// The voters that have the state, and may give a copy.
     pub sources: Vec<u64>,
-    /// Whether a copy with this state becomes a witness.
+    /// Whether a copy with this state counts as independent from now on.
     confirms_copies: bool,
 }
 
@@ -230,9 +236,10 @@ impl Comparison {
     /// another member, it shows whether the file is readable, and settles no dispute.
     pub fn alone(roster: Roster, member: u64, digest: Result<Digest, String>) -> Comparison {
         let mut comparison = Comparison::new(Index(digest.as_ref().map_or(0, |digest| digest.index)), roster);
-        match digest.is_err() || comparison.roster.is_only_voter(member) {
-            true => comparison.add(member, digest),
-            false => comparison.readable = Some(member),
+        if digest.is_err() || comparison.roster.is_only_voter(member) {
+            comparison.add(member, digest);
+        } else {
+            comparison.readable = Some(member);
         }
         comparison
     }
@@ -270,20 +277,20 @@ impl Comparison {
         found.map(|(id, _)| *id).filter(|id| !self.is_damaged(*id)).collect()
     }
 
-    /// Returns the earlier opponents of `side` that are not removed, damaged or on that side by now. The absence of an
-    /// opponent settles nothing.
+    /// Returns the members with which `side` has an earlier dispute, and that are not removed, damaged or on that side
+    /// by now. The absence of such a member settles nothing.
     fn open_disputes(&self, side: &BTreeSet<u64>) -> BTreeSet<u64> {
         let earlier = side
             .iter()
             .filter_map(|id| self.roster.statuses.get(id))
-            .flat_map(|own| self.roster.opponents_of(own));
+            .flat_map(|own| self.roster.disputed_by(own));
         earlier
             .filter(|id| self.roster.listed.contains(id) && !self.is_damaged(*id) && !side.contains(id))
             .collect()
     }
 
-    /// Returns the state that a quorum of witnesses has. If nobody contradicts, any quorum is enough, and so are all
-    /// voters that are not damaged.
+    /// Returns the state that a quorum of independent voters has. If nobody contradicts, any quorum is enough, and so are
+    /// all voters that are not damaged.
     pub fn agreement(&self) -> Option<Agreement> {
         let exact = self.digests.values().flatten().cloned();
         // Up to etcd 3.4, each member stored a password with its own salt.
@@ -296,18 +303,21 @@ impl Comparison {
         let dissenters = self.members_with(|other| !digest.differences(other).is_empty());
         let voters: Vec<u64> = digest.voters.iter().copied().filter(|id| side.contains(id)).collect();
         let size = digest.voters.len().max(self.roster.voters.len());
+
         // A copy only repeats its source, and a member that began empty cannot outvote one that has the old data.
-        let is_witness = |witness: &DataStatus| {
-            (!witness.is_copy || self.mutation.is(Mutation::CopyCountedAsWitness))
-                && dissenters.iter().all(|id| can_accuse(witness, &self.data_status(*id)))
+        let is_independent = |voter: &DataStatus| {
+            (!voter.is_copy || self.mutation.is(Mutation::CopyCountedAsWitness))
+                && dissenters.iter().all(|id| can_accuse(voter, &self.data_status(*id)))
         };
-        let witnesses = voters.iter().filter(|id| is_witness(&self.data_status(**id))).count();
-        // A member that disagrees is overwritten only if a majority, and at least two witnesses, have other data.
-        let is_proven = witnesses > (size / 2).max(1) || self.mutation.is(Mutation::VerdictWithoutQuorum);
+        let independent = voters.iter().filter(|id| is_independent(&self.data_status(**id))).count();
+        // A member that disagrees is overwritten only if a majority, and at least two independent voters, have other data.
+        let is_proven = independent > (size / 2).max(1) || self.mutation.is(Mutation::VerdictWithoutQuorum);
+
         let damaged = digest.voters.iter().filter(|id| self.is_damaged(**id)).count();
         // If nobody disagrees, no data is outvoted. The last intact voter may then repair all that know of their damage.
         let is_enough = voters.len() > size / 2 || (!voters.is_empty() && voters.len() + damaged == size);
         let is_unopposed = dissenters.is_empty() && self.open_disputes(&side).is_empty();
+
         (is_proven || (is_enough && is_unopposed)).then(|| Agreement {
             confirms_copies: digest.passwords.is_some()
                 && (is_proven || side.is_superset(&self.roster.listed)),
@@ -318,7 +328,7 @@ impl Comparison {
 
     /// Judges the data of `member`.
     pub fn verdict(&self, member: u64) -> Verdict {
-        let opponents = match (self.digests.get(&member), self.agreement()) {
+        let differing = match (self.digests.get(&member), self.agreement()) {
             (Some(Err(damage)), _) => return Verdict::Damaged(damage.clone()),
             (Some(Ok(own)), Some(agreed)) => {
                 return match own.differences(&agreed.digest).join(", ").as_str() {
@@ -334,7 +344,7 @@ impl Comparison {
             }
             (None, _) => &self.open_disputes(&[member].into()) | &self.roster.accusers(member),
         };
-        if opponents.is_empty() { Verdict::Undecided } else { Verdict::Split(opponents) }
+        if differing.is_empty() { Verdict::Undecided } else { Verdict::Split(differing) }
     }
 
     /// Returns the data status of `member` that follows from its verdict.
@@ -342,29 +352,30 @@ impl Comparison {
         let mut own = DataStatus {
             opponents: BTreeMap::new(),
             is_outvoted: false,
-            allies: BTreeSet::new(),
+            same_side: BTreeSet::new(),
             ..self.data_status(member)
         };
         let is_readable = self.readable == Some(member) || matches!(self.digests.get(&member), Some(Ok(_)));
         if own.condition == Condition::Unreadable && is_readable {
             own.condition = Condition::Sound;
         }
+
         match self.verdict(member) {
             Verdict::Intact => {
                 let confirms = self.agreement().is_some_and(|agreed| agreed.confirms_copies);
-                own.is_copy &= !confirms;
-                // A copy of the damaged database must not clear it.
+                // A copy of the damaged database must not clear the damage.
                 if confirms {
+                    own.is_copy = false;
                     own.condition = Condition::Sound;
                 }
                 own.first_request = self.shared_first_request(member);
             }
             Verdict::Damaged(_) if is_readable => own.condition = Condition::Wrong,
             Verdict::Damaged(_) => own.set_unreadable(),
-            Verdict::Split(opponents) => {
-                own.opponents = opponents.into_iter().map(|id| (id, self.roster.generation_of(id))).collect();
+            Verdict::Split(differing) => {
+                own.opponents = differing.into_iter().map(|id| (id, self.roster.generation_of(id))).collect();
                 own.is_outvoted = self.is_outvoted(member, &own);
-                own.allies = self.roster.allies_of(member, &own);
+                own.same_side = self.roster.same_side_as(member, &own);
             }
             Verdict::Undecided => {}
         }
@@ -376,22 +387,23 @@ impl Comparison {
     fn is_outvoted(&self, member: u64, own: &DataStatus) -> bool {
         let Some(agreed) = self.agreement() else { return false };
         let side = self.members_with(|other| is_same_state(&agreed.digest, other));
-        let is_witness =
+        let is_independent =
             |id, other: &DataStatus| side.contains(&id) && !other.is_copy && can_accuse(other, own);
-        let has_third =
-            side.iter().any(|id| !own.opponents.contains_key(id) && is_witness(*id, &self.data_status(*id)));
-        let has_opponents = own.opponents.keys().all(|id| side.contains(id));
+        let has_third = side
+            .iter()
+            .any(|id| !own.opponents.contains_key(id) && is_independent(*id, &self.data_status(*id)));
+        let has_all_disputed = own.opponents.keys().all(|id| side.contains(id));
         // A member that differs sends snapshots until it knows of its damage.
         let is_unanimous = side == self.members_with(|_| true);
         !self.has_digest(member)
             && is_unanimous
-            && (self.roster.has_quorum(is_witness) || (has_third && has_opponents))
+            && (self.roster.has_quorum(is_independent) || (has_third && has_all_disputed))
     }
 
     /// Returns the first request of the other members that have the data of `member`, preferring its own.
     fn shared_first_request(&self, member: u64) -> Option<u64> {
-        let (own, digest) =
-            (self.data_status(member).first_request, self.digests.get(&member)?.as_ref().ok()?);
+        let own = self.data_status(member).first_request;
+        let digest = self.digests.get(&member)?.as_ref().ok()?;
         let others =
             self.members_with(|other| is_same_state(digest, other)).into_iter().filter(|id| *id != member);
         others
@@ -420,13 +432,13 @@ impl Comparison {
     }
 }
 
-/// Returns false if `witness` has seen a cluster begin to which `accused` may never have belonged.
-fn can_accuse(witness: &DataStatus, accused: &DataStatus) -> bool {
+/// Returns false if `accuser` has seen a cluster begin to which `accused` may never have belonged.
+fn can_accuse(accuser: &DataStatus, accused: &DataStatus) -> bool {
     let has_just_joined = accused.is_copy && accused.first_request.is_none();
-    match witness.compare_history(accused.first_request) {
+    match accuser.compare_history(accused.first_request) {
         Sameness::Same => true,
         Sameness::Different => false,
-        Sameness::Unknown => witness.first_request.is_none() || has_just_joined,
+        Sameness::Unknown => accuser.first_request.is_none() || has_just_joined,
     }
 }
 
@@ -463,7 +475,7 @@ mod tests {
     }
 
     #[test]
-    fn copy_is_no_witness_until_others_than_its_source_confirm_it() {
+    fn copy_is_not_independent_until_others_than_its_source_confirm_it() {
         let (source, copy) = (|| member(2, 9, |_| ()), || member(3, 9, |own| own.is_copy = true));
         assert_eq!(
             compare([member(1, 0, |_| ()), source(), copy()]).verdict(1),

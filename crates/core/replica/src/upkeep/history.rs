@@ -13,7 +13,7 @@ const GROWTH_DIVISOR: u64 = 128;
 const PAUSE_MS_MIN: u64 = 1000;
 const PAUSE_FACTOR: u64 = 50;
 
-/// The state of a store that decides.
+/// The figures of a store on which a [`HistoryKeeper`] decides.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct HistoryState {
     revision: i64,
@@ -63,7 +63,8 @@ impl HistoryKeeper {
 
     /// Follows a change of the quota.
     pub fn set_quota(&mut self, quota_bytes: u64, request_bytes: u64) {
-        (self.quota_bytes, self.request_bytes) = (quota_bytes, request_bytes);
+        self.quota_bytes = quota_bytes;
+        self.request_bytes = request_bytes;
     }
 
     /// Takes the current state. Call this several times a second. If it returns a revision, the caller must measure the
@@ -115,7 +116,8 @@ impl HistoryKeeper {
     pub fn decide(&mut self, start_ms: u64, now_ms: u64, usage: &usage::SpaceUse) -> bool {
         self.measures_from_ms = now_ms + PAUSE_MS_MIN.max(PAUSE_FACTOR * (now_ms - start_ms));
         // The first compactions may leave too much for the alarm to end, and yet less history than live data.
-        usage.history_bytes >= usage.live_bytes || self.has_alarm && usage.live_bytes <= self.quota_bytes / 2
+        usage.history_bytes >= usage.live_bytes
+            || (self.has_alarm && usage.live_bytes <= self.quota_bytes / 2)
     }
 
     /// Records that the compaction after a measurement of `usage` was accepted.

@@ -16,6 +16,7 @@ use raft::{Entry, Index, Term};
 use store::alarm::QUOTA_USER;
 use store::{Store, StoreReader};
 
+use crate::data::database::FILE_PERMISSIONS;
 use crate::{InjectedMutation, Mutation};
 
 /// A NOSPACE alarm that only its member has raised.
@@ -37,13 +38,15 @@ impl OwnAlarm {
 
     /// Returns the request with which the leader of `term` clears the alarm, and the condition for appending it.
     pub fn clear_request(self, term: Term) -> (AlarmRequest, Precondition) {
-        let (action, alarm) = (AlarmAction::Deactivate.into(), AlarmType::Nospace.into());
+        let action = AlarmAction::Deactivate.into();
+        let alarm = AlarmType::Nospace.into();
         let request = AlarmRequest { action, member_id: self.member, alarm };
         (request, Precondition { term, read_set: Some(Arc::new(self)) })
     }
 
     fn holds_at(self, index: Index, log: &[Entry]) -> bool {
-        let (low, high) = (self.index.min(index), self.index.max(index));
+        let low = self.index.min(index);
+        let high = self.index.max(index);
         let between = log.iter().filter(|entry| low < entry.index && entry.index <= high);
         between.filter(|entry| !self.conflicts_with(entry)).count() as u64 == high.0 - low.0
     }
@@ -94,7 +97,7 @@ impl OwnAlarmFile {
         let Some(OwnAlarm { member, index }) = alarm else {
             return if exists { self.disk.remove(&self.path) } else { Ok(()) };
         };
-        let file = self.disk.open(&self.path, Open::create(0o600))?;
+        let file = self.disk.open(&self.path, Open::create(FILE_PERMISSIONS))?;
         file.write_at([member, index.0].map(u64::to_be_bytes).as_flattened(), 0)?;
         file.sync()?;
         if exists { Ok(()) } else { self.disk.sync_dir(disk::parent(&self.path)) }

@@ -1,4 +1,5 @@
 //! Decides when a running member compares its data, and when it tries to stop for a repair.
+
 use crate::{Comparison, DataStatus, Roster};
 
 /// Time from the start to the first comparison, in which clients reconnect. With `--auto-repair` there is no delay.
@@ -37,7 +38,7 @@ pub struct Schedule {
     routine_ms: u64,
     /// Whether the member has not read its whole file since its start, or since the last request.
     needs_reading: bool,
-    /// When the member has last done so.
+    /// When the member has last read its whole file.
     read_ms: u64,
     rests_until_ms: u64,
     retry_ms: u64,
@@ -71,7 +72,8 @@ impl Schedule {
 
     /// Asks for a comparison as soon as possible.
     pub fn request(&mut self) {
-        (self.compare_ms, self.needs_reading) = (0, true);
+        self.compare_ms = 0;
+        self.needs_reading = true;
     }
 
     /// Returns whether the member must check its own file in the next comparison, even if nobody else takes part.
@@ -81,16 +83,20 @@ impl Schedule {
 
     /// Returns what is due.
     pub fn next(&mut self, now_ms: u64, own: &DataStatus) -> Option<Duty> {
-        if self.generation.replace(own.generation).is_some_and(|before| before != own.generation) {
-            (self.compare_ms, self.retry_ms) = (0, RETRY_MIN_MS);
+        let generation_before = self.generation.replace(own.generation);
+        if generation_before.is_some_and(|before| before != own.generation) {
+            self.compare_ms = 0;
+            self.retry_ms = RETRY_MIN_MS;
         }
+
         if own.is_damaged() && self.has_source && self.repair_ms.is_some_and(|due_ms| due_ms <= now_ms) {
             // Members that have given way to each other try again at different times.
             let rank = self.roster.listed.range(..self.id).count() as u64;
             self.repair_ms = Some(now_ms + REPAIR_RETRY_MS * (1 + rank));
             Some(Duty::Repair)
         } else if self.next_comparison_ms() <= now_ms {
-            (self.compare_ms, self.routine_ms) = (u64::MAX, now_ms + INTERVAL_MS);
+            self.compare_ms = u64::MAX;
+            self.routine_ms = now_ms + INTERVAL_MS;
             Some(Duty::Compare)
         } else if (own.is_suspect() || own.is_copy) && self.survey_ms <= now_ms {
             self.survey_ms = now_ms + if own.is_suspect() { SUSPECT_SURVEY_MS } else { COPY_SURVEY_MS };
@@ -121,17 +127,21 @@ impl Schedule {
 
     /// Schedules the next comparison. `size_bytes` is the size of the data.
     pub fn compared(&mut self, now_ms: u64, comparison: &Comparison, size_bytes: u64) {
-        let (agreement, own) = (comparison.agreement(), comparison.status_after(self.id));
+        let agreement = comparison.agreement();
+        let own = comparison.status_after(self.id);
         self.roster = comparison.roster().clone();
         let has_hashed = self.roster.statuses.keys().any(|id| comparison.has_digest(*id));
         let is_judged = comparison.has_digest(self.id);
         let has_missed_one = !self.roster.statuses.keys().all(|id| comparison.has_digest(*id));
         let is_final = is_judged && agreement.is_some() && !(own.is_copy && has_missed_one);
+
         self.has_source = agreement.is_some_and(|agreed| !agreed.sources.is_empty());
         self.roster.statuses.insert(self.id, own);
         if comparison.has_read(self.id) {
-            (self.needs_reading, self.read_ms) = (false, now_ms);
+            self.needs_reading = false;
+            self.read_ms = now_ms;
         }
+
         self.rests_until_ms =
             now_ms + RETRY_MIN_MS + if has_hashed { size_bytes / PAUSE_BYTES_PER_MS } else { 0 };
         if is_final {

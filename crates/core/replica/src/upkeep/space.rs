@@ -7,6 +7,8 @@ use crate::{InjectedMutation, Mutation, OwnAlarm};
 
 /// Smaller quotas serve to provoke the alarm, so the member does not react to them.
 const QUOTA_BYTES_MIN: u64 = 8 << 20;
+/// Share of the quota below which a database has room, so that its alarm may be cleared.
+const ROOM_PERCENT: u64 = 90;
 /// Time for which there must be room before the alarm is cleared. The other members claim their turns meanwhile.
 const ROOM_MS: u64 = 2000;
 /// Pauses after a defragmentation. They double while it leaves the free space in the file.
@@ -54,7 +56,7 @@ impl SpaceLimits {
     }
 }
 
-/// The state of a store that decides.
+/// The figures of a store on which a [`SpaceKeeper`] decides.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SpaceState {
     size_bytes: u64,
@@ -189,7 +191,8 @@ impl SpaceKeeper {
     /// Takes the current state. Call this at least once a second, and then publish [`SpaceKeeper::turn`]. Returns
     /// whether the caller must then ask the other members for their turns and call [`SpaceKeeper::decide`].
     pub fn observe(&mut self, now_ms: u64, state: SpaceState) -> bool {
-        let has_committed = std::mem::replace(&mut self.txid, state.txid) != state.txid;
+        let has_committed = self.txid != state.txid;
+        self.txid = state.txid;
         let is_stalled = state.is_defragmenting && (state.has_alarm || !has_committed);
         let stalled_ms = lasted_ms(&mut self.stalled_since_ms, is_stalled, now_ms);
         if state.is_defragmenting {
@@ -198,20 +201,23 @@ impl SpaceKeeper {
             return false;
         }
 
-        let (limits, SpaceState { size_bytes, free_bytes, .. }) = (self.limits, state);
-        let (is_full, has_room) = (limits.reaches(size_bytes, 100), !limits.reaches(size_bytes, 90));
+        let limits = self.limits;
+        let SpaceState { size_bytes, free_bytes, .. } = state;
+        let is_full = limits.reaches(size_bytes, 100);
+        let has_room = !limits.reaches(size_bytes, ROOM_PERCENT);
         let may_clear = state.own_alarm.is_some() && limits.quota_bytes.is_some() && has_room;
         let room_ms = lasted_ms(&mut self.room_since_ms, may_clear, now_ms);
         self.clearable = state.own_alarm.filter(|_| room_ms >= Some(ROOM_MS));
 
         // Under the alarm of another member, this one would raise its own with the first write.
-        let is_urgent = (is_full || state.has_alarm && !has_room) && state.has_free_share();
+        let is_urgent = (is_full || (state.has_alarm && !has_room)) && state.has_free_share();
         let is_sparse = free_bytes >= (size_bytes / 4).max(limits.free_bytes_min);
         let has_stayed_sparse =
             lasted_ms(&mut self.sparse_since_ms, is_sparse, now_ms) >= Some(limits.free_ms_min);
         let needs_checksums = self.observe_checksums(now_ms, state);
         let is_due = has_stayed_sparse || is_urgent || needs_checksums;
         let compacting_ms = lasted_ms(&mut self.compacting_since_ms, state.is_compacting, now_ms);
+
         if !is_due {
             self.retry_ms = 0;
         }
@@ -235,7 +241,7 @@ impl SpaceKeeper {
             self.uncovered_ms_max = CHECKSUMS_MS;
         }
         let has_room = state.checksum_bytes.is_some_and(|bytes| {
-            !self.limits.reaches(state.size_bytes + bytes, 90)
+            !self.limits.reaches(state.size_bytes + bytes, ROOM_PERCENT)
                 && disk::with_reserve(bytes) <= self.limits.disk_free_bytes
         });
         lasted_ms(&mut self.uncovered_since_ms, has_room, now_ms) >= Some(self.uncovered_ms_max)
@@ -254,7 +260,8 @@ impl SpaceKeeper {
             }
             (_, Some(id)) if id < self.id => self.turn = Turn::Waiting,
             (Turn::Claimed, None) => {
-                (self.sparse_since_ms, self.ended_ms) = (None, now_ms);
+                self.sparse_since_ms = None;
+                self.ended_ms = now_ms;
                 self.retry_ms = (2 * self.retry_ms).clamp(RETRY_MS_MIN, RETRY_MS_MAX);
                 if self.uncovered_since_ms.take().is_some() {
                     self.uncovered_ms_max = (2 * self.uncovered_ms_max).min(CHECKSUMS_MS_MAX);

@@ -1,4 +1,5 @@
 //! Recognizes damaged files during a start, and tells a damaged database from a damaged WAL.
+
 use raft::Index;
 use store::{Inspection, Members, Store};
 
@@ -25,7 +26,8 @@ impl super::DataDir {
         let replace = replace_command(self.database.member_name());
         let without_log =
             format!("run '{replace}', because a member cannot keep its id without an intact log");
-        let (kind, with_others): (fn(String) -> DataDirError, _) = match error.finding() {
+
+        let (variant, with_others): (fn(String) -> DataDirError, _) = match error.finding() {
             Some(Finding::DamagedDatabase) => (
                 DataDirError::DamagedDatabase,
                 format!("start this one with --auto-repair or run '{replace}'"),
@@ -36,18 +38,19 @@ impl super::DataDir {
             }
             _ => return error,
         };
+
         let salvage = self.salvage_command();
-        kind(
-            match wal::LogScan::read(&*self.log.disk, &self.log.dir).ok().and_then(|log| log.voter_count()) {
-                Some(1) => format!(
-                    "{error}; this is the only voter, so run '{salvage} --in-place', which keeps the old files"
-                ),
-                _ => format!(
-                    "{error}; if a quorum of the other members is intact, {with_others}. Otherwise run '{salvage} --dry-run' to see \
-                 what these files still have, and compare that with 'etcdctl diagnostic'"
-                ),
-            },
-        )
+        let voter_count =
+            wal::LogScan::read(&*self.log.disk, &self.log.dir).ok().and_then(|log| log.voter_count());
+        if voter_count == Some(1) {
+            return variant(format!(
+                "{error}; this is the only voter, so run '{salvage} --in-place', which keeps the old files"
+            ));
+        }
+        variant(format!(
+            "{error}; if a quorum of the other members is intact, {with_others}. Otherwise run '{salvage} --dry-run' to see \
+             what these files still have, and compare that with 'etcdctl diagnostic'"
+        ))
     }
 
     /// Returns the command that salvages these files, without its mode.
@@ -64,7 +67,8 @@ impl super::DataDir {
 
 /// Fails if the WAL may have lost entries that the database has. A repair must not hide that, whatever else is damaged.
 pub(super) fn check_log_reaches(applied: Index, log: &ReadLog) -> Result<()> {
-    let (start, last) = (log.snapshot().0, log.last_index());
+    let start = log.snapshot().0;
+    let last = log.last_index();
     if applied > last && applied.0 - start.0 <= LOST_ENTRIES_MAX {
         return Err(DataDirError::DamagedLog(format!(
             "the WAL ends at entry {last}, but the database has entry {applied}: log entries were lost"
@@ -78,30 +82,39 @@ pub(super) fn check_log_reaches(applied: Index, log: &ReadLog) -> Result<()> {
 pub(super) fn may_be_ahead(store: &Store, database: &Inspection, log: &ReadLog) -> bool {
     /// More entries than a follower saves in one write.
     const BATCH_ENTRIES_MAX: u64 = 100_000;
-    !store.backend().had_fingerprints()
-        && !database.is_legacy
-        && database.members.list.len() > 1
-        && database.conf_state.as_ref().is_none_or(|state| state.voters.len() <= database.members.voters().count())
-        // A later term would show that the WAL has lost a hard state, and perhaps a vote.
-        && database.term == log.hard_state.term.0
-        && database.index - log.last_index().0 <= BATCH_ENTRIES_MAX
+
+    let is_written_by_go_etcd = !store.backend().had_fingerprints();
+    if !is_written_by_go_etcd || database.is_legacy || database.members.list.len() <= 1 {
+        return false;
+    }
+
+    let has_all_voters = database
+        .conf_state
+        .as_ref()
+        .is_none_or(|state| state.voters.len() <= database.members.voters().count());
+    // A later term would show that the WAL has lost a hard state, and perhaps a vote.
+    let has_same_term = database.term == log.hard_state.term.0;
+    has_all_voters && has_same_term && database.index - log.last_index().0 <= BATCH_ENTRIES_MAX
 }
 
 /// Checks that the log has the entry at which the database stands.
 pub(super) fn check_position(database: &Inspection, log: &ReadLog, repairs: bool) -> Result<()> {
     let damaged = |what: &str| Err(DataDirError::DamagedDatabase(format!("the database has {what}")));
-    let (applied, (start, start_term)) = (Index(database.index), log.snapshot());
+    let applied = Index(database.index);
+    let (start, start_term) = log.snapshot();
     check_log_reaches(applied, log)?;
     if applied > log.last_index() {
         return damaged("an impossible consistent index");
     }
+
+    let must_have_index = !database.members.list.is_empty() && (database.term > 0 || !database.is_legacy);
+    if applied == Index(0) && must_have_index {
+        return damaged("members, but no consistent index");
+    }
+
     let term = log.entries.iter().find(|entry| entry.index == applied).map_or(start_term, |entry| entry.term);
     // etcd 3.4 stores no term, and early releases of 3.5 can keep an old one.
     let has_term = database.term > 0 && applied >= start && (repairs || !database.is_legacy);
-    if applied == Index(0) && !database.members.list.is_empty() && (database.term > 0 || !database.is_legacy)
-    {
-        return damaged("members, but no consistent index");
-    }
     if has_term && applied > Index(0) && term.0 != database.term {
         return damaged("another term than the log at its index");
     }
@@ -110,7 +123,8 @@ pub(super) fn check_position(database: &Inspection, log: &ReadLog, repairs: bool
 
 /// Checks that the log has all entries that it calls committed.
 pub(super) fn check_log(log: &ReadLog) -> Result<()> {
-    let (commit, last) = (log.hard_state.commit, log.last_index());
+    let commit = log.hard_state.commit;
+    let last = log.last_index();
     if commit > last {
         return Err(DataDirError::DamagedLog(format!(
             "the WAL ends at entry {last}, but its commit index is {commit}: log entries were lost"
@@ -120,11 +134,15 @@ pub(super) fn check_log(log: &ReadLog) -> Result<()> {
 }
 
 /// Fails if the unreadable end of the log was synced. The only voter commits an entry after it has synced it, so a later
-/// commit index is proof. That of a follower may rest on the syncs of others. `members` are those at the entry `applied`.
+/// commit index proves the sync. The commit index of a follower proves nothing, because it may rest on the syncs of
+/// other members. `members` are those at the entry `applied`.
 pub(super) fn check_remains(log: &ReadLog, mut members: Members, applied: Index, own: u64) -> Result<()> {
-    let (Some(remains), last) = (&log.wal.remains, log.last_index()) else { return Ok(()) };
-    conf_changes(log.entries.iter().filter(|entry| entry.index > applied))
-        .for_each(|change| members.replay(&change));
+    let Some(remains) = &log.wal.remains else { return Ok(()) };
+    let last = log.last_index();
+    for change in conf_changes(log.entries.iter().filter(|entry| entry.index > applied)) {
+        members.replay(&change);
+    }
+
     // etcd 3.5 and `--force-new-cluster` put entries and their commit index into one write.
     if remains.commit > last && remains.has_several_writes && members.voters().eq([own]) {
         return Err(DataDirError::DamagedLog(format!(

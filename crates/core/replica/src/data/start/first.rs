@@ -48,9 +48,11 @@ impl DataDir {
         if applied > Index(members.len() as u64) {
             return Err(self.missing_log(applied));
         }
+
         if applied > Index(0) {
             reset_members_and_index(&mut backend)?;
         }
+
         let bootstrapped = match (applied, members) {
             (Index(0), [_]) => Bootstrapped::Alone,
             (Index(0), _) => Bootstrapped::WithOthers,
@@ -62,7 +64,7 @@ impl DataDir {
         Ok(log.into_started(ids, store))
     }
 
-    /// Opens the database for a first start. A rescue may have held its lock, and put new files in place meanwhile.
+    /// Opens the database for a first start. A recovery tool may have held its lock, and put new files in place meanwhile.
     fn open_without_log(&self, env: &impl StartEnv) -> Result<Backend> {
         let backend = env.open_backend(&self.database)?;
         if self.is_initialized() {
@@ -94,6 +96,7 @@ impl DataDir {
         if backend.get(Bucket::Members, format!("{:x}", ids.member).as_bytes())?.is_some() {
             return Err(self.missing_log(applied));
         }
+
         if applied > Index(0) || backend.range(Bucket::Key, b"", None).next().is_some() {
             drop(backend);
             self.rename_database(env)?;
@@ -136,7 +139,9 @@ fn reset_members_and_index(backend: &mut Backend) -> Result<()> {
     for bucket in [Bucket::Members, Bucket::MembersRemoved] {
         let keys: Vec<_> =
             backend.range(bucket, b"", None).map(|record| Ok(record?.0)).collect::<Result<_>>()?;
-        keys.iter().for_each(|key| backend.delete(bucket, key));
+        for key in &keys {
+            backend.delete(bucket, key);
+        }
     }
     backend.delete(Bucket::Meta, schema::meta::CONSISTENT_INDEX);
     Ok(())

@@ -20,11 +20,11 @@ const DEFAULT_PEER_URL: &str = "http://localhost:2380";
 pub(super) enum Force {
     /// The flag is not set.
     NotAsked,
-    /// It removes the other members, because the previous start has not had the flag.
+    /// The flag removes the other members, because the previous start has not had it.
     First,
-    /// It acts again, because the quorum needs a voter that was added since, and has never started.
+    /// The flag acts again, because the quorum needs a voter that was added since, and has never started.
     AfterFailedJoin,
-    /// It was forgotten in the settings. To obey it would remove the members that have joined since.
+    /// The flag was left in the settings. Obeying it would remove the members that have joined since.
     Ignored,
 }
 
@@ -120,7 +120,8 @@ fn keep_member<W>(log: &Log<W>, store: &Store, member_id: u64) -> (Members, Vec<
 /// # Errors
 /// The store would refuse one of these entries, or the log has the record of an uncommitted snapshot.
 pub(super) fn plan<W>(dir: &DataDir, log: &Log<W>, store: &Store, member_id: u64) -> Result<Vec<Entry>> {
-    let (database, Log { hard_state, .. }) = (&dir.database, log);
+    let database = &dir.database;
+    let Log { hard_state, .. } = log;
     let refusal =
         |reason: String| DataDirError::CannotForce { member_id, reason, salvage: dir.salvage_command() };
     // The WAL must not have an uncommitted snapshot. Once the new cluster has reached the index of such a snapshot, a
@@ -128,6 +129,7 @@ pub(super) fn plan<W>(dir: &DataDir, log: &Log<W>, store: &Store, member_id: u64
     if wal::highest_snapshot_index(database.disk.as_ref(), &dir.log.dir)? > hard_state.commit {
         return Err(refusal("it was interrupted while it saved a snapshot from the leader".into()));
     }
+
     let (mut members, mut forced) = keep_member(log, store, member_id);
 
     // A member that has never received a message has the term 0, which is not valid for entries. A crash can keep

@@ -1,10 +1,10 @@
 //! Reads the files of a member and decides whether they can be true. Nothing here changes the database or the log, so
-//! a refused start leaves every way back open.
+//! a refused start leaves a rollback and every kind of recovery possible.
 
 use raft::{Index, Snapshot};
 use store::{Inspection, Member, Members, Store};
 
-use super::log::ReadLog;
+use super::log::{Locking, ReadLog};
 use super::{
     DataDir, DataDirError, Ids, RestartOptions, Result, StartEnv, consistent_index, damage, etcd_3_5,
 };
@@ -31,18 +31,22 @@ impl DataDir {
     pub(super) fn judge(&self, env: &impl StartEnv, options: RestartOptions<'_>) -> Result<Judged> {
         let database = &self.database;
         let backend = database.has_content(&database.path()).then(|| env.open_backend(database)).transpose();
-        // A rescue may have held the lock of the database, so nothing is read before.
+        // A recovery tool may have held the lock of the database, so nothing is read before that lock is taken.
         self.check_fence()?;
-        let (ids, backend) = (self.log.ids()?, backend?);
+        let ids = self.log.ids()?;
+        let backend = backend?;
+
         let applied = backend.as_ref().map_or(Ok(Index(0)), consistent_index)?;
         let lacks_fingerprints = backend.as_ref().is_some_and(|backend| !backend.had_fingerprints());
+        let locking = if database.options.read_only { Locking::Unlocked } else { Locking::Locked };
         let load = || backend.map(|backend| env.open_store(backend, ids)).transpose();
-        let (log, store) = env.run_both(|| self.log.read(!database.options.read_only), load);
+        let (log, store) = env.run_both(|| self.log.read(locking), load);
         let log = log?;
         self.check_restored_log(applied, &log)?;
         if store.is_err() {
             damage::check_log_reaches(applied, &log)?;
         }
+
         let snapshot = self.newest_snapshot(&log);
         let outdated = (applied < snapshot.index).then_some(applied);
         let store = match outdated {
@@ -50,11 +54,7 @@ impl DataDir {
             // The previous process has recorded a snapshot of the leader, but has not replaced its database.
             Some(_) if database.has_content(&database.received_path(snapshot.index)) => {
                 let own = store.ok().flatten().and_then(|store| store.own_emulation());
-                let backend = database.open_at(&database.received_path(snapshot.index))?;
-                Record::of(&snapshot)
-                    .admit(&Inspection::of(&backend)?)
-                    .map_err(DataDirError::DamagedDatabase)?;
-                let mut received = env.open_store(backend, ids)?;
+                let mut received = self.open_received(env, ids, &snapshot)?;
                 received.inherit_emulation(own);
                 Some(received)
             }
@@ -67,6 +67,7 @@ impl DataDir {
                 ));
             }
         };
+
         // The copy of a snapshot or a repair has no fingerprints either, until its first commit.
         let is_fresh_copy = applied <= snapshot.index && database.has_copy_marker();
         let is_switch = lacks_fingerprints && !is_fresh_copy;
@@ -80,6 +81,7 @@ impl DataDir {
         } else {
             log.last_index().0 + 1
         };
+
         let mut judged = Judged {
             ids,
             log,
@@ -90,6 +92,7 @@ impl DataDir {
             had_false_members: false,
             has_v2_keys: false,
         };
+
         judged.compare(&snapshot, options)?;
         self.check_end(&judged.log, judged.members(), ids)?;
         if judged.is_switch && judged.has_v2_keys && !options.drops_v2_keys {
@@ -106,9 +109,17 @@ impl DataDir {
         Ok(judged)
     }
 
+    /// Checks and loads the database that was received with `snapshot`.
+    fn open_received(&self, env: &impl StartEnv, ids: Ids, snapshot: &Snapshot) -> Result<Store> {
+        let backend = self.database.open_at(&self.database.received_path(snapshot.index))?;
+        Record::of(snapshot).admit(&Inspection::of(&backend)?).map_err(DataDirError::DamagedDatabase)?;
+        Ok(env.open_store(backend, ids)?)
+    }
+
     /// Judges the log as [`DataDir::judge`] does, for a tool that cannot rely on the database.
     pub(crate) fn judge_log(&self) -> Result<()> {
-        let (ids, log) = (self.log.ids()?, self.log.read(false)?);
+        let ids = self.log.ids()?;
+        let log = self.log.read(Locking::Unlocked)?;
         let snapshot = self.newest_snapshot(&log);
         let voters =
             snapshot.conf_state.voters.iter().map(|id| (id.0, Member { id: id.0, ..Member::default() }));
@@ -148,8 +159,9 @@ impl Judged {
     /// Returns the id of the member, and the members after the last entry of its log.
     pub fn latest_members(&self) -> (u64, Members) {
         let (mut members, applied) = self.members();
-        conf_changes(self.log.entries.iter().filter(|entry| entry.index > applied))
-            .for_each(|change| members.replay(&change));
+        for change in conf_changes(self.log.entries.iter().filter(|entry| entry.index > applied)) {
+            members.replay(&change);
+        }
         (self.ids.member, members)
     }
 
@@ -164,7 +176,8 @@ impl Judged {
     /// Compares the database with the log, and corrects its members in memory. A comparison with other members would come
     /// too late: a member that has lost their records would elect itself.
     fn compare(&mut self, snapshot: &Snapshot, options: RestartOptions<'_>) -> Result<()> {
-        let (Some(store), log) = (&mut self.store, &self.log) else { return Ok(()) };
+        let Some(store) = &mut self.store else { return Ok(()) };
+        let log = &self.log;
         let mut database = Inspection::of(store.backend())?;
         if Index(database.index) > log.last_index()
             && database.members.is_known_id(self.ids.member)
@@ -172,12 +185,16 @@ impl Judged {
         {
             return Ok(());
         }
+
         // Only a restore takes a snapshot before the first election. etcdctl 3.4 resets the index of the database, and leaves
         // the term and the members of the old cluster.
         if snapshot.term.0 == 1 && snapshot.index.0 == database.index && database.term > 1 {
-            (database.term, database.is_legacy, database.conf_state) = (0, true, None);
+            database.term = 0;
+            database.is_legacy = true;
+            database.conf_state = None;
         }
         damage::check_position(&database, log, options.repairs)?;
+
         let stored = database.members.clone();
         if database.is_legacy {
             self.has_v2_keys = etcd_3_5::has_v2_keys(snapshot, &log.entries);
@@ -185,6 +202,7 @@ impl Judged {
             database.members.list.extend(store.members().list.clone());
             database.members.cluster_version = store.members().cluster_version;
         }
+
         let record =
             Record { snapshot, entries: &log.entries, learners_max: store.options_mut().learners_max };
         if !options.force_new_cluster {
@@ -192,6 +210,7 @@ impl Judged {
                 log.snapshots.iter().flat_map(|record| &record.conf_state).flat_map(|state| &state.voters);
             record.check_promotions(&database, voters.map(|id| id.0)).map_err(DataDirError::FalseMembers)?;
         }
+
         let members = record.members(&database).map_err(DataDirError::DamagedDatabase)?;
         self.had_false_members = !same_roles(&members, &stored);
         if self.had_false_members && database.is_legacy && etcd_3_5::lacks_v2_store(snapshot) {

@@ -20,6 +20,13 @@ pub(super) struct LogFiles {
     pub mutation: InjectedMutation,
 }
 
+/// Whether reading a WAL also locks it against other processes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Locking {
+    Locked,
+    Unlocked,
+}
+
 /// A WAL that is still unchanged, with its content.
 pub(super) type ReadLog = Log<wal::Unopened>;
 
@@ -62,9 +69,10 @@ impl LogFiles {
     }
 
     /// Reads the records after the newest valid snapshot. See [`wal::Unopened::read`].
-    pub fn read(&self, locks: bool) -> Result<ReadLog, wal::Error> {
+    pub fn read(&self, locking: Locking) -> Result<ReadLog, wal::Error> {
         let snapshots = wal::recent_snapshot_records(self.disk.as_ref(), &self.dir)?;
         let newest = snapshots.last().cloned().unwrap_or_default();
+        let locks = locking == Locking::Locked;
         let (wal, replay) = wal::Unopened::read(self.disk.clone(), &self.dir, &newest, locks)?;
         let mut entries = replay.entries;
         if self.mutation.is(Mutation::LastEntrySkipped) {

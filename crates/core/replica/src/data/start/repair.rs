@@ -8,6 +8,7 @@
 //! | record the copy in the WAL, like a snapshot from the leader | the same |
 //! | rename `db` to `db.damaged.TIME`, note the copy, and remove the marker | the same |
 //! | rename the copy to `db` | the repair is complete |
+
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,7 +16,7 @@ use std::path::{Path, PathBuf};
 use raft::{HardState, Index, MemberId, Snapshot, Term};
 use store::{Digest, Members, Store};
 
-use super::log::ReadLog;
+use super::log::{Locking, ReadLog};
 use super::{DataDir, DataDirError, Ids, Result, StartEnv, damage};
 use crate::data::admission::{Record, conf_changes};
 use crate::files::EncodedSnapshot;
@@ -100,10 +101,12 @@ impl DataDir {
         database.check_repair_limit(now_s)?;
         let earliest_s = database.last_repair_s().map_or(0, |last_s| last_s.saturating_add(1));
         let repair = Repair::open(self, now_s.max(earliest_s)).map_err(|error| self.with_advice(error))?;
+
         let backend = database.has_content(&database.path()).then(|| database.open().ok()).flatten();
         let applied = backend.and_then(|backend| super::consistent_index(&backend).ok());
         damage::check_log(&repair.log)?;
         damage::check_log_reaches(applied.unwrap_or_default(), &repair.log)?;
+
         wal::snap::remove_leftovers(database.disk.as_ref(), &database.dir)?;
         Ok(repair)
     }
@@ -112,14 +115,13 @@ impl DataDir {
     pub(super) fn resume_repair(&self, env: &impl StartEnv) -> Result<()> {
         let database = &self.database;
         let Some(time_s) = database.times(REPAIRED)?.pop_last() else { return Ok(()) };
-        let (repair, path) = (Repair::open(self, time_s)?, database.timed_path(REPAIRED, time_s));
+        let repair = Repair::open(self, time_s)?;
+        let path = database.timed_path(REPAIRED, time_s);
+
         // The process may have ended between a rename and its sync.
         database.synced(Ok(()))?;
-        match repair
-            .open_copy(env, &path)
-            .map(|store| snapshot_of(&store))
-            .map_err(|error| self.with_advice(error))
-        {
+        let snapshot = repair.open_copy(env, &path).map(|store| snapshot_of(&store));
+        match snapshot.map_err(|error| self.with_advice(error)) {
             Ok(snapshot) if repair.accepts(snapshot.index) => repair.install(CheckedCopy(snapshot)).map(drop),
             // Go etcd has used the directory in the meantime, or the copy is damaged too.
             Ok(_) | Err(DataDirError::DamagedDatabase(_)) => database.synced(database.disk.remove(&path)),
@@ -142,13 +144,15 @@ pub struct CheckedCopy(Snapshot);
 
 impl Repair<'_> {
     fn open(dir: &DataDir, time_s: u64) -> Result<Repair<'_>> {
-        Ok(Repair { ids: dir.log.ids()?, log: dir.log.read(true)?, dir, time_s })
+        Ok(Repair { ids: dir.log.ids()?, log: dir.log.read(Locking::Locked)?, dir, time_s })
     }
 
     /// Returns the members according to the newest `.snap` file and the WAL, which have checksums.
     pub fn members(&self) -> Members {
         let mut members = store::v2::decode(&self.dir.newest_snapshot(&self.log).data).unwrap_or_default();
-        conf_changes(self.log.entries.iter()).for_each(|change| members.replay(&change));
+        for change in conf_changes(self.log.entries.iter()) {
+            members.replay(&change);
+        }
         members
     }
 
@@ -166,10 +170,12 @@ impl Repair<'_> {
     /// Loads a complete copy as a start would, and compares it with the digest of a quorum. Once this has succeeded,
     /// the repair takes effect even after a crash.
     pub fn check(&self, env: &impl StartEnv, copy: ReceivedDatabase, agreed: &Digest) -> Result<CheckedCopy> {
-        let (database, mutation) = (&self.dir.database, self.dir.log.mutation);
+        let database = &self.dir.database;
+        let mutation = self.dir.log.mutation;
         if !mutation.is(Mutation::RepairCopyUnsynced) {
             copy.file.sync().map_err(|error| database.disk_error(error))?;
         }
+
         let store = self.open_copy(env, &copy.path)?;
         let is_agreed = store.pin().digest(&|| false)?.is_some_and(|found| is_same_state(&found, agreed));
         if !(is_agreed || mutation.is(Mutation::RepairCopyUnchecked)) || !self.accepts(Index(agreed.index)) {
@@ -177,11 +183,14 @@ impl Repair<'_> {
                 "the copy does not have the current data of the quorum".into(),
             ));
         }
-        let (snapshot, inspection) = (snapshot_of(&store), store::Inspection::of(store.backend())?);
+
+        let snapshot = snapshot_of(&store);
+        let inspection = store::Inspection::of(store.backend())?;
         let voters = self.dir.newest_snapshot(&self.log).conf_state.voters;
         Record::of(&snapshot)
             .check_promotions(&inspection, voters.iter().map(|id| id.0))
             .map_err(DataDirError::Damaged)?;
+
         // The copy of a failed installation must not be resumed after this newer one.
         for time_s in database.times(REPAIRED)? {
             database.synced(database.disk.remove(&database.timed_path(REPAIRED, time_s)))?;
@@ -192,9 +201,11 @@ impl Repair<'_> {
 
     /// Makes the copy the database. Returns the new path of the damaged file. Each step can be repeated.
     pub fn install(self, CheckedCopy(snapshot): CheckedCopy) -> Result<PathBuf> {
-        let (database, mutation) = (&self.dir.database, self.dir.log.mutation);
+        let database = &self.dir.database;
+        let mutation = self.dir.log.mutation;
         let Database { disk, dir, .. } = database;
         let mut log = self.dir.log.open(self.log)?;
+
         // The WAL keeps the vote, and the entries that can follow the snapshot.
         let record = EncodedSnapshot::new(snapshot).save(disk.as_ref(), dir)?;
         if mutation.is(Mutation::RepairForgetsVote) {
@@ -203,6 +214,7 @@ impl Repair<'_> {
         if !mutation.is(Mutation::RepairNotRecorded) {
             log.wal.save_snapshot(&record)?;
         }
+
         let kept = database.timed_path(DAMAGED, self.time_s);
         if disk.exists(&database.path()) && !disk.exists(&kept) {
             database.synced(disk.rename(&database.path(), &kept))?;
@@ -210,6 +222,7 @@ impl Repair<'_> {
         for time_s in database.times(DAMAGED)?.into_iter().rev().skip(REPAIRS_MAX) {
             database.synced(disk.remove(&database.timed_path(DAMAGED, time_s)))?;
         }
+
         // The old file is put aside, so its markers can be removed before the last step.
         database.replace_with_copy(|| Ok(())).map_err(|error| database.disk_error(error))?;
         database.synced(disk.rename(&database.timed_path(REPAIRED, self.time_s), &database.path()))?;
@@ -222,6 +235,7 @@ impl Repair<'_> {
 }
 
 pub(super) fn snapshot_of(store: &Store) -> Snapshot {
-    let (index, term) = (Index(store.consistent_index()), Term(store.consistent_term()));
+    let index = Index(store.consistent_index());
+    let term = Term(store.consistent_term());
     Snapshot { index, term, conf_state: conf_state(store), data: store.snapshot_data() }
 }

@@ -163,7 +163,8 @@ impl DataDir {
         self.database.update_log_status(change).map_err(|error| self.database.disk_error(error))
     }
 
-    /// Go etcd may have caught up on these files, or may have been forced. It leaves the marker.
+    /// Clears a stored loss that has ended. Go etcd may have caught up on these files, or may have been forced, and it
+    /// does not remove the marker.
     fn forget_regained_loss(&self, log: &Log) -> Result<()> {
         let committed = log.entries.iter().rfind(|entry| entry.index <= log.hard_state.commit);
         let term = committed.map_or(log.snapshot().1, |entry| entry.term);

@@ -3,7 +3,7 @@
 use raft::{Index, Term};
 use wal::Wal;
 
-use super::log::{LogFiles, ReadLog};
+use super::log::{Locking, LogFiles, ReadLog};
 use super::{DataDir, DataDirError, Result};
 use crate::mutation::InjectedMutation;
 
@@ -29,7 +29,7 @@ impl DataDir {
         }
 
         // The member does not use these files, so their damage must not stop it.
-        let Ok(other) = default.read(false) else { return Ok(()) };
+        let Ok(other) = default.read(Locking::Unlocked) else { return Ok(()) };
         let (start, term) = other.snapshot();
         // Only a restore takes a snapshot before the first election.
         let is_restored = term == Term(1);
@@ -74,7 +74,7 @@ mod tests {
             write_log(&dir.log, 1, 1, true);
             dir.log.dir = "/separate".into();
             write_log(&dir.log, cluster, 3, is_restored);
-            dir.check_restored_log(Index(applied), &dir.log.read(false).unwrap())
+            dir.check_restored_log(Index(applied), &dir.log.read(Locking::Unlocked).unwrap())
         };
         let error = check(1, false, 1).unwrap_err().to_string();
         assert!(error.contains("/wal") && error.contains("/separate"), "{error}");

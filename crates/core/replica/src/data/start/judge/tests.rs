@@ -8,6 +8,7 @@ use prost::Message;
 use proto::etcdserverpb::{InternalRaftRequest, PutRequest};
 use raft::{Entry, HardState, Index, Term};
 
+use crate::data::start::log::Locking;
 use crate::data::start::tests::{Env, data_dir, restart};
 use crate::{Ids, RestartOptions, StartedMember, apply_conf_change};
 
@@ -178,7 +179,7 @@ fn log_that_contradicts_itself_is_refused() {
     drop(data_dir(&nameless).create(&Env, Ids { member: 0, cluster: 1 }, &[], Default::default()).unwrap());
     assert_refused(&nameless, "no member id");
 
-    let mut log = data_dir(&member(3, 5, 5)).log.read(false).unwrap();
+    let mut log = data_dir(&member(3, 5, 5)).log.read(Locking::Unlocked).unwrap();
     log.hard_state.commit = Index(9);
     let error = super::damage::check_log(&log).unwrap_err().to_string();
     assert!(error.contains("ends at entry 8, but its commit index is 9"), "{error}");
