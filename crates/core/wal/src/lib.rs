@@ -2,8 +2,8 @@
 //! chain, repair of a torn write at the end, and conversion between the types of `raft` and `raftpb`.
 //!
 //! Appended records are durable once [`Wal::sync`] has returned `Ok`. After a crash, [`Wal::open`] removes an
-//! incomplete write at the end of the log; [`Unopened`] lets the caller judge it first. After a failed write or sync the log accepts
-//! no more writes, and a damaged record is an error, never skipped.
+//! incomplete write at the end of the log; [`Unopened`] lets the caller judge it first. After a failed write or sync the
+//! log accepts no more writes, and a damaged record is an error, never skipped.
 //!
 //! Tests: expected bytes, random logs, a crash at every write, every single-bit error, and the exchange of logs with Go
 //! etcd.
@@ -33,6 +33,9 @@ pub use tail::{Tail, survey};
 pub use wal::{Unopened, Wal};
 
 use raft::{ConfState, HardState, Index, MemberId, Snapshot, Term};
+
+/// Permissions of segments and of their copies.
+const SEGMENT_PERMISSIONS: u32 = 0o600;
 
 /// Options of a [`Wal`].
 #[derive(Clone, Copy, Debug)]

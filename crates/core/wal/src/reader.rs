@@ -56,7 +56,8 @@ impl Wal {
         replay(disk, dir, Replayer { omits_data: true, ..Replayer::new(&start) })
     }
 
-    /// Returns whether `dir` contains a WAL. One that cannot be listed counts, so that nobody takes it for lost.
+    /// Returns whether `dir` contains a WAL. A directory that cannot be listed counts as one, so that no caller takes its
+    /// WAL for lost.
     pub fn exists(disk: &dyn Disk, dir: &Path) -> bool {
         use std::io::ErrorKind::{NotADirectory, NotFound};
         match disk.list(dir) {
@@ -86,11 +87,14 @@ pub(crate) fn replay_from(
         let end = segment::scan(&segments, |_, _, record| replayer.add(record))?;
         Ok((segments, replayer, end))
     };
+
     let needed = segment::select_for_index(dir, names, replayer.start.index.0)?;
     let first_attempt = read(needed)?;
-    if first_attempt.1.found.is_some() || needed.len() == names.len() {
+    let (_, first_replayer, _) = &first_attempt;
+    if first_replayer.found.is_some() || needed.len() == names.len() {
         return Ok(first_attempt);
     }
+
     // If a member crashed while it received a snapshot from the leader and then received the same entries as appends,
     // the snapshot record is in an earlier segment than those entries.
     drop(first_attempt);
@@ -135,6 +139,7 @@ fn snapshots_in(disk: &dyn Disk, dir: &Path, names: &[Name]) -> Result<Vec<Snaps
     let mut records = Vec::new();
     let mut committed = Index(0);
     let mut uncommitted = None;
+
     segment::scan(&segment::open_all(disk, dir, names, Open::read())?, |_, _, record| {
         match record.kind {
             Kind::Snapshot => {
@@ -154,6 +159,7 @@ fn snapshots_in(disk: &dyn Disk, dir: &Path, names: &[Name]) -> Result<Vec<Snaps
         }
         Ok(())
     })?;
+
     Ok(valid_snapshots(records, committed))
 }
 
@@ -237,6 +243,7 @@ pub fn records(
         });
         Ok(())
     })?;
+
     let remains = last.map_or(Ok(None), |last| crate::remains::read(&last, &end))?;
     let what = end.torn.unwrap_or_else(|| "data follows a length of zero".into());
     Ok(remains.map(|remains| Incomplete { file: remains.file, offset: remains.offset, what }))
@@ -333,12 +340,14 @@ impl Replayer {
         if self.omits_data {
             entry.data = Bytes::new();
         }
+
         self.last_index = entry.index.0;
         if entry.index <= self.start.index {
             // The entry also replaces all later ones. etcd keeps those whose segment was not purged yet.
             self.entries.clear();
             return Ok(());
         }
+
         let position = entry.index.0 - self.start.index.0 - 1;
         let last = self.start.index.0 + self.entries.len() as u64;
         let position = usize::try_from(position).ok().filter(|position| *position <= self.entries.len());
@@ -352,7 +361,8 @@ impl Replayer {
     }
 
     pub(crate) fn finish(self) -> Result<Replay, Error> {
-        let (index, wanted) = (self.start.index, self.start.term);
+        let index = self.start.index;
+        let wanted = self.start.term;
         match self.found {
             None => Err(Error::SnapshotNotFound { index }),
             Some(found) if found.term != wanted => {

@@ -98,12 +98,9 @@ impl Encoder {
 
     pub(crate) fn put_state(&mut self, state: &HardState) {
         let mut fields = FieldBuffer::new();
-        for (tag, value) in
-            [(STATE_TERM, state.term.0), (STATE_VOTE, state.vote.0), (STATE_COMMIT, state.commit.0)]
-        {
-            fields.push(tag);
-            fields.push_varint(value);
-        }
+        fields.push_number(STATE_TERM, state.term.0);
+        fields.push_number(STATE_VOTE, state.vote.0);
+        fields.push_number(STATE_COMMIT, state.commit.0);
         self.put(Kind::State, fields.bytes(), &[]);
     }
 
@@ -132,6 +129,7 @@ impl Encoder {
             fields.push(RECORD_DATA);
             fields.push_varint((head.len() + tail.len()) as u64);
         }
+
         let len = (fields.len + head.len() + tail.len()) as u64;
         self.out.reserve((HEADER_LEN + len + 8) as usize);
         self.out.extend_from_slice(&encode_length(len).to_le_bytes());
@@ -145,12 +143,9 @@ impl Encoder {
 /// Encodes an entry as `raftpb.Entry` up to its payload. The caller must append `entry.data`.
 pub fn entry_head(entry: &Entry) -> FieldBuffer {
     let mut fields = FieldBuffer::new();
-    for (tag, value) in
-        [(ENTRY_TYPE, entry.kind as u64), (ENTRY_TERM, entry.term.0), (ENTRY_INDEX, entry.index.0)]
-    {
-        fields.push(tag);
-        fields.push_varint(value);
-    }
+    fields.push_number(ENTRY_TYPE, entry.kind as u64);
+    fields.push_number(ENTRY_TERM, entry.term.0);
+    fields.push_number(ENTRY_INDEX, entry.index.0);
     if !entry.data.is_empty() {
         fields.push(ENTRY_DATA);
         fields.push_varint(entry.data.len() as u64);
@@ -158,20 +153,29 @@ pub fn entry_head(entry: &Entry) -> FieldBuffer {
     fields
 }
 
+/// Holds four fields, each with a tag and a varint of at most ten bytes.
+const FIELD_BUFFER_BYTES: usize = 48;
+
 /// Encoded protobuf fields in a buffer on the stack.
 pub struct FieldBuffer {
-    buf: [u8; 48],
+    buf: [u8; FIELD_BUFFER_BYTES],
     len: usize,
 }
 
 impl FieldBuffer {
     fn new() -> FieldBuffer {
-        FieldBuffer { buf: [0; 48], len: 0 }
+        FieldBuffer { buf: [0; FIELD_BUFFER_BYTES], len: 0 }
     }
 
     fn push(&mut self, byte: u8) {
         self.buf[self.len] = byte;
         self.len += 1;
+    }
+
+    #[inline]
+    fn push_number(&mut self, tag: u8, value: u64) {
+        self.push(tag);
+        self.push_varint(value);
     }
 
     fn push_varint(&mut self, mut value: u64) {
@@ -220,10 +224,8 @@ fn take_fields(bytes: &mut &[u8]) -> Option<Fields> {
     let data_len = if bytes.is_empty() {
         None
     } else {
-        Some({
-            *bytes = bytes.strip_prefix(&[RECORD_DATA])?;
-            take_varint(bytes)?
-        })
+        *bytes = bytes.strip_prefix(&[RECORD_DATA])?;
+        Some(take_varint(bytes)?)
     };
     Some(Fields { kind, crc, data_len })
 }

@@ -32,20 +32,27 @@ pub(crate) fn read(segment: &Segment, end: &End) -> Result<Option<Remains>, Erro
     if end.torn.is_none() && is_zeros(&*segment.file, end.offset, len).map_err(failed())? {
         return Ok(None);
     }
+
     let mut bytes = vec![0; (len - end.offset) as usize];
     segment.file.read_exact_at(&mut bytes, end.offset).map_err(failed())?;
+
     let mut remains = Remains { file: segment.path.clone(), offset: end.offset, ..Remains::default() };
-    let (mut rest, mut previous, mut follows_state) = (&bytes[..], None, false);
+    let mut rest = &bytes[..];
+    let mut previous = None;
+    let mut follows_state = false;
     while rest.len() >= HEADER_LEN as usize {
         let Some(record) = take_record(&mut rest) else {
-            (rest, previous) = (skip_gap(rest), None);
+            rest = skip_gap(rest);
+            previous = None;
             continue;
         };
+
         // The checksums form a chain, so the first record after a gap only serves to verify the next.
         let Some((chain, kind)) = previous.replace((record.crc, record.kind)) else { continue };
         if crc32c::crc32c_append(chain, record.data) != record.crc {
             continue;
         }
+
         follows_state |= kind == Kind::State;
         remains.has_several_writes |= follows_state;
         match record.kind {

@@ -16,16 +16,22 @@ const CHUNK: u64 = 1 << 20;
 ///
 /// Needs no free space. On a nearly full disk, preallocated space is released, because the database may need it.
 pub(crate) fn clear_after(disk: &dyn Disk, segment: &Segment, end: &End, is_torn: bool) -> Result<(), Error> {
-    let (path, file, dir) = (&segment.path, &*segment.file, disk::parent(&segment.path));
+    let path = &segment.path;
+    let file = &*segment.file;
+    let dir = disk::parent(&segment.path);
     let len = file.len().map_err(Error::io("read", path))?;
     let is_nearly_full = !disk::can_spare(disk, dir, len / 8);
     if is_nearly_full {
-        TEMPORARY_NAMES.iter().for_each(|name| drop(disk.remove(&dir.join(name))));
+        for name in TEMPORARY_NAMES {
+            let _ = disk.remove(&dir.join(name));
+        }
     }
+
     if is_torn {
         let from = if disk::can_spare(disk, dir, len) { 0 } else { end.offset };
         keep_copy(disk, segment, from..len)?;
     }
+
     if is_torn || is_nearly_full {
         file.set_len(end.offset).map_err(Error::io("truncate", path))?;
         file.sync().map_err(Error::io("sync", path))?;
@@ -34,6 +40,7 @@ pub(crate) fn clear_after(disk: &dyn Disk, segment: &Segment, end: &End, is_torn
             segment.mark_end(end.offset);
         }
     }
+
     // The records that were read are treated as durable, but the previous process may have been killed before it
     // synced them.
     file.sync().map_err(Error::io("sync", path))
@@ -52,7 +59,7 @@ fn keep_copy(disk: &dyn Disk, segment: &Segment, range: Range<u64>) -> Result<()
 }
 
 fn copy(disk: &dyn Disk, file: &dyn File, range: Range<u64>, to: &Path) -> io::Result<()> {
-    let copy = disk.open(to, Open::truncate(0o600))?;
+    let copy = disk.open(to, Open::truncate(crate::SEGMENT_PERMISSIONS))?;
     let mut buffer = vec![0; CHUNK.min(range.end) as usize];
     for at in range.clone().step_by(CHUNK as usize) {
         let chunk = &mut buffer[..CHUNK.min(range.end - at) as usize];

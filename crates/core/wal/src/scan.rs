@@ -48,11 +48,13 @@ struct Place {
 impl LogScan {
     /// Reads the segments in `dir`, and the copies that a start has made before it cut one off.
     pub fn read(disk: &dyn Disk, dir: &Path) -> Result<LogScan, Error> {
-        let (mut log, mut copies) = (LogScan::default(), Vec::new());
+        let mut log = LogScan::default();
+        let mut copies = Vec::new();
         let names = match disk.list(dir) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
             listed => listed.map_err(Error::io("list", dir))?,
         };
+
         for name in names {
             let Some(parsed) = Name::parse(name.trim_end_matches(".broken")) else { continue };
             let path = dir.join(&name);
@@ -66,7 +68,10 @@ impl LogScan {
                 log.add_segment(&file);
             }
         }
-        copies.into_iter().for_each(|copy| log.fill_from(copy));
+
+        for copy in copies {
+            log.fill_from(copy);
+        }
         log.known_index = log.known_index.max(log.commit).max(log.last().0.0);
         Ok(log)
     }
@@ -74,20 +79,31 @@ impl LogScan {
     fn add_segment(&mut self, file: &Arc<dyn File>) {
         let bytes =
             disk::read_what_is_left(&**file, 0, file.len().unwrap_or(0).min(SEGMENT_BYTES_MAX) as usize);
-        // The checksum of the last record as it is stored and as it is computed. Damage may have changed either.
-        let (mut rest, mut chains, mut has_record) = (&bytes[..], None::<[u32; 2]>, false);
+
+        // `chains` has the checksum of the last record as it is stored and as it is computed. Damage may have changed either.
+        let mut rest = &bytes[..];
+        let mut chains = None::<[u32; 2]>;
+        let mut has_record = false;
         while let Some(word) = rest.get(..HEADER_LEN as usize) {
             let Some(record) = take_record(&mut rest) else {
                 self.has_damaged_end |= word != [0; HEADER_LEN as usize];
-                (rest, chains) = (skip_gap(rest), None);
+                rest = skip_gap(rest);
+                chains = None;
                 continue;
             };
+
             let computed = chains.map(|chains| chains.map(|chain| crc32c::crc32c_append(chain, record.data)));
             chains = Some([record.crc, computed.map_or(record.crc, |computed| computed[0])]);
             let offset = (record.data.as_ptr().addr() - bytes.as_ptr().addr()) as u64;
-            let is_head = !std::mem::replace(&mut has_record, true) && record.kind == Kind::Crc;
+            let is_head = !has_record && record.kind == Kind::Crc;
+            has_record = true;
+            if is_head {
+                continue;
+            }
+
             let is_intact = computed.is_some_and(|computed| computed.contains(&record.crc));
-            if !is_head && (!is_intact || self.add(&record, file, offset).is_none()) {
+            let added = if is_intact { self.add(&record, file, offset) } else { None };
+            if added.is_none() {
                 self.has_damaged_end = true;
             }
         }
@@ -95,29 +111,36 @@ impl LogScan {
         self.has_damaged_end |= chains.is_some() || !has_record;
     }
 
+    /// Records an intact record at `offset` of `file`. Returns `None` if its content is impossible.
     fn add(&mut self, record: &Record<'_>, file: &Arc<dyn File>, offset: u64) -> Option<()> {
         match record.kind {
             Kind::Entry => {
                 let entry = parse_entry(record.data).ok().filter(|entry| entry.index <= Index::MAX)?;
-                // The first is a hard state with a damaged type, the second an old block of the disk.
-                if entry.changes_members() && entry.data.is_empty()
-                    || entry.index.0 <= self.commit.min(self.last().0.0)
-                {
+                // A hard state with a damaged record type looks like an empty conf change.
+                if entry.changes_members() && entry.data.is_empty() {
+                    return None;
+                }
+                // No write replaces a committed entry, so this is an old block of the disk.
+                if entry.index.0 <= self.commit.min(self.last().0.0) {
                     return None;
                 }
                 if entry.index <= self.last().0 {
                     self.entries.split_off(&entry.index.0);
                 }
-                let (len, changes_members) = (record.data.len(), entry.changes_members());
-                self.entries.insert(
-                    entry.index.0,
-                    Place { file: file.clone(), offset, len, term: entry.term, changes_members },
-                );
+
+                let place = Place {
+                    file: file.clone(),
+                    offset,
+                    len: record.data.len(),
+                    term: entry.term,
+                    changes_members: entry.changes_members(),
+                };
+                self.entries.insert(entry.index.0, place);
                 self.has_damaged_end = false;
             }
             Kind::State => {
-                self.commit =
-                    self.commit.max(parse_state(record.data).ok().filter(|state| state.term.0 > 0)?.commit.0)
+                let state = parse_state(record.data).ok().filter(|state| state.term.0 > 0)?;
+                self.commit = self.commit.max(state.commit.0);
             }
             Kind::Snapshot => {
                 let snapshot = parse_snapshot(record.data).ok()?;
@@ -136,13 +159,14 @@ impl LogScan {
         Some(())
     }
 
+    /// Adds the entries that only the `.broken` copy of a segment still has.
     fn fill_from(&mut self, copy: LogScan) {
         for (index, place) in copy.entries {
             let before =
                 self.entries.range(..=index).next_back().map_or(place.term, |(_, before)| before.term);
             if before > place.term {
                 self.has_dropped_commits |= index <= copy.commit;
-            } else if index > self.last().0.0 || before == place.term && index <= copy.commit {
+            } else if index > self.last().0.0 || (before == place.term && index <= copy.commit) {
                 self.has_damaged_end |= index > self.last().0.0;
                 self.entries.entry(index).or_insert(place);
             }
@@ -174,10 +198,16 @@ impl LogScan {
         let mut next = index.saturating_add(1);
         let present =
             self.entries.range(next..).map(|(index, _)| *index).chain([self.known_index.saturating_add(1)]);
-        present
-            .map(|index| std::mem::replace(&mut next, index.saturating_add(1))..=index - 1)
-            .filter(|gap| !gap.is_empty())
-            .collect()
+
+        let mut gaps = Vec::new();
+        for index in present {
+            let gap = next..=index - 1;
+            if !gap.is_empty() {
+                gaps.push(gap);
+            }
+            next = index.saturating_add(1);
+        }
+        gaps
     }
 
     /// Returns the last entry that the log reaches from `index` without a gap.

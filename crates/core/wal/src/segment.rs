@@ -12,6 +12,8 @@ use crate::record::{self, HEADER_LEN, Kind, Record};
 
 /// The disk writes sectors atomically. A crash may lose some sectors of a write.
 pub(crate) const SECTOR: u64 = 512;
+/// Number of records in the head of a segment: the checksum and the metadata.
+const HEAD_RECORDS: usize = 2;
 /// Size of the read buffer.
 const WINDOW: usize = 1 << 20;
 /// Names of segments that are being created. They alternate, as in etcd.
@@ -112,8 +114,9 @@ impl Segment {
     /// Creates, locks and preallocates a segment under a temporary name. Removes the content of an existing file.
     pub(crate) fn create(disk: &dyn Disk, dir: &Path, name: Name, len: u64) -> Result<Segment, Error> {
         let path = dir.join(TEMPORARY_NAMES[(name.seq % 2) as usize]);
-        let file =
-            disk.open(&path, Open::truncate(0o600).sequential()).map_err(Error::io("create", &path))?;
+        let file = disk
+            .open(&path, Open::truncate(crate::SEGMENT_PERMISSIONS).sequential())
+            .map_err(Error::io("create", &path))?;
         if !file.lock(Lock::Ofd).map_err(Error::io("lock", &path))? {
             return Err(Error::Locked { file: path });
         }
@@ -181,6 +184,7 @@ pub(crate) fn scan(
         debug_assert!(end.torn.is_none(), "records would follow a torn write");
         let mut frames = Frames::new(segment, chain)?;
         let mut count = 0;
+
         loop {
             let offset = frames.at;
             let damaged = |what: String| Error::damaged(&segment.path, offset, what);
@@ -191,8 +195,10 @@ pub(crate) fn scan(
                     count += 1;
                 }
                 // No crash can tear a head or an earlier segment: both are synced before a new segment gets its name.
-                Next::Torn(what) if at + 1 < segments.len() || count < 2 => return Err(damaged(what)),
-                Next::End if count < 2 => return Err(damaged("segment has no head".into())),
+                Next::Torn(what) if at + 1 < segments.len() || count < HEAD_RECORDS => {
+                    return Err(damaged(what));
+                }
+                Next::End if count < HEAD_RECORDS => return Err(damaged("segment has no head".into())),
                 Next::Torn(what) => {
                     end.torn = Some(what);
                     break;
@@ -200,7 +206,9 @@ pub(crate) fn scan(
                 Next::End => break,
             }
         }
-        (end.offset, end.chain) = (frames.at, frames.chain.unwrap_or(0));
+
+        end.offset = frames.at;
+        end.chain = frames.chain.unwrap_or(0);
         chain = frames.chain;
     }
     Ok(end)
@@ -230,7 +238,7 @@ pub(crate) fn metadata(segment: &Segment) -> Result<Bytes, Error> {
 /// indicates damage.
 fn check_head(position: usize, kind: Kind) -> Result<(), String> {
     match (position, kind) {
-        (0, Kind::Crc) | (1, Kind::Metadata) | (2.., _) => Ok(()),
+        (0, Kind::Crc) | (1, Kind::Metadata) | (HEAD_RECORDS.., _) => Ok(()),
         _ => Err(format!("record type {} in segment head", kind as u8)),
     }
 }
@@ -290,18 +298,22 @@ impl<'a> Frames<'a> {
             let zeros = disk::is_zeros(&self.window[rest]);
             return Ok(if zeros { Next::End } else { Next::Torn("file ends within a length field".into()) });
         }
+
         let header = self.load(self.at, self.at + HEADER_LEN)?;
-        let field = self.window[header].iter().rev().fold(0, |field, b| field << 8 | u64::from(*b));
+        // The length field is little-endian.
+        let field = self.window[header].iter().rev().fold(0, |field, byte| field << 8 | u64::from(*byte));
         if field == 0 {
             return self.end();
         }
         let Some(len) = record::decode_length(field) else {
             return self.noise("invalid length field".into());
         };
+
         let framed = len + record::padding(len);
         if framed > left - HEADER_LEN {
             return self.incomplete_record(len);
         }
+
         let body = self.load(self.at + HEADER_LEN, self.at + HEADER_LEN + framed)?;
         match check(&self.window[body.clone()], len, self.chain) {
             Ok((range, kind, crc)) => {
@@ -321,10 +333,10 @@ impl<'a> Frames<'a> {
     fn end(&mut self) -> Result<Next<'_>, Error> {
         let sector_end = (self.at / SECTOR + 1) * SECTOR;
         let rest = self.load(self.at, sector_end.min(self.len))?;
-        match disk::is_zeros(&self.window[rest]) {
-            true => Ok(Next::End),
-            false => self.noise("length field is zero, but data follows".into()),
+        if disk::is_zeros(&self.window[rest]) {
+            return Ok(Next::End);
         }
+        self.noise("length field is zero, but data follows".into())
     }
 
     /// Handles an impossible length field. Some disks leave noise where a write did not arrive, and Go etcd ends the log
@@ -333,10 +345,9 @@ impl<'a> Frames<'a> {
         let rest = self.load(self.at + HEADER_LEN, self.len)?;
         let rest = &self.window[rest];
         let is_record = |at: usize| crate::remains::take_record(&mut &rest[at..]).is_some();
-        match record::has_fields(rest) || (0..rest.len()).step_by(HEADER_LEN as usize).any(is_record) {
-            true => Err(self.damaged(what)),
-            false => Ok(Next::Torn(what)),
-        }
+        let has_record =
+            record::has_fields(rest) || (0..rest.len()).step_by(HEADER_LEN as usize).any(is_record);
+        if has_record { Err(self.damaged(what)) } else { Ok(Next::Torn(what)) }
     }
 
     /// Handles a record that exceeds the file: either the crash prevented the growth of the file, or the length is
@@ -362,6 +373,7 @@ fn check(body: &[u8], len: u64, chain: Option<u32>) -> Result<(std::ops::Range<u
     if pad.iter().any(|b| *b != 0) {
         return Err("padding is not zero".into());
     }
+
     if record.kind == Kind::Crc {
         if chain.is_some_and(|chain| chain != record.crc) || !record.data.is_empty() {
             return Err("crc mismatch between records".into());
@@ -381,7 +393,8 @@ fn has_lost_sector(mut bytes: &[u8], mut offset: u64) -> bool {
         if disk::is_zeros(chunk) {
             return true;
         }
-        (bytes, offset) = (rest, offset + n as u64);
+        bytes = rest;
+        offset += n as u64;
     }
     false
 }

@@ -35,10 +35,15 @@ pub fn write(disk: &dyn Disk, dir: &Path, snapshot: &Snapshot, encoded: &[u8]) -
     // The WAL may already refer to a file of this name, so it is replaced atomically. The next start removes files with
     // the prefix `tmp`.
     let temporary = dir.join(format!("tmp{:016x}-{:016x}", snapshot.term.0, snapshot.index.0));
+
     let file = disk.open(&temporary, Open::truncate(0o666)).map_err(Error::io("create", &temporary))?;
     let written = file.write_at(encoded, 0).map_err(Error::io("write", &temporary));
     let synced = written.and_then(|()| file.sync().map_err(Error::io("sync", &temporary)));
-    synced.inspect_err(|_| drop(disk.remove(&temporary)))?;
+    if let Err(error) = synced {
+        let _ = disk.remove(&temporary);
+        return Err(error);
+    }
+
     disk.rename(&temporary, &path).map_err(Error::io("rename", &temporary))?;
     disk.sync_dir(dir).map_err(Error::io("sync", dir))?;
     Ok(path)
@@ -93,10 +98,11 @@ pub fn remove_leftovers(disk: &dyn Disk, dir: &Path) -> Result<Vec<String>, Erro
 }
 
 fn remove_all(disk: &dyn Disk, dir: &Path, names: &[String]) -> Result<(), Error> {
-    names
-        .iter()
-        .map(|name| dir.join(name))
-        .try_for_each(|path| disk.remove(&path).map_err(Error::io("remove", &path)))
+    for name in names {
+        let path = dir.join(name);
+        disk.remove(&path).map_err(Error::io("remove", &path))?;
+    }
+    Ok(())
 }
 
 fn names(disk: &dyn Disk, dir: &Path, suffix: &str) -> Result<Vec<String>, Error> {
@@ -114,7 +120,8 @@ pub fn encode(snapshot: &Snapshot) -> Vec<u8> {
 /// Decodes the content of a `.snap` file. An error describes the problem.
 pub fn decode(bytes: Bytes) -> Result<Snapshot, String> {
     let file = snappb::Snapshot::decode(bytes).map_err(|error| format!("cannot decode snapshot: {error}"))?;
-    let (crc, data) = (file.crc.unwrap_or(0), file.data.unwrap_or_default());
+    let crc = file.crc.unwrap_or(0);
+    let data = file.data.unwrap_or_default();
     if crc == 0 || data.is_empty() {
         return Err("empty snapshot".into());
     }

@@ -68,6 +68,7 @@ impl Tail {
             Err(Error::NotFound { .. }) => return Ok(Vec::new()),
             names => names?,
         };
+
         let oldest = names[0];
         let mut scan = match self.scan.take() {
             Some(scan) if (scan.oldest..=scan.next.segment).contains(&oldest) => Scan { oldest, ..scan },
@@ -75,7 +76,10 @@ impl Tail {
         };
         scan.runs.retain(|run| run.start.segment >= oldest);
         let is_complete = scan.find(disk, &self.dir, names, committed)? && scan.term(first).is_some();
-        let (mut entries, mut next, mut bytes) = (Vec::new(), first, 0);
+
+        let mut entries = Vec::new();
+        let mut next = first;
+        let mut bytes = 0;
         for run in scan.runs.iter().filter(|_| is_complete) {
             let last = run.last.min(committed.0);
             if (run.first..=last).contains(&next) && bytes < bytes_max {
@@ -84,13 +88,15 @@ impl Tail {
                         && let entry = parse_entry(record.data)?
                         && entry.index == next
                     {
-                        (next, bytes) = (next.next(), bytes + entry.size());
+                        next = next.next();
+                        bytes += entry.size();
                         entries.push(entry);
                     }
                     Ok(next <= last && bytes < bytes_max)
                 })?;
             }
         }
+
         self.scan = Some(scan);
         Ok(entries)
     }
@@ -111,6 +117,7 @@ pub fn survey(
     if !scan.find(disk, dir, names, committed)? {
         return Ok(Vec::new());
     }
+
     let first = scan.runs.first().map(|run| (run.first, run.term));
     let mut ends = Vec::from_iter(first.into_iter().chain(scan.runs.iter().map(|run| (run.last, run.term))));
     ends.dedup();
@@ -197,7 +204,8 @@ fn visit(
     while continues && let Next::Record(record) = frames.next()? {
         continues =
             each(position, &record).map_err(|what| Error::damaged(&segment.path, position.offset, what))?;
-        (position.offset, position.chain) = (frames.at, frames.chain);
+        position.offset = frames.at;
+        position.chain = frames.chain;
     }
     Ok(position)
 }

@@ -17,6 +17,8 @@ use crate::{Error, Options, SnapshotRecord, codec, repair};
 
 /// Buffered records are written once they exceed this size, even without a sync.
 const BUFFER_BYTES: usize = 1 << 20;
+/// Permissions of a new directory for the WAL.
+const DIR_PERMISSIONS: u32 = 0o700;
 
 /// A WAL that is locked and open for appending.
 ///
@@ -70,12 +72,8 @@ impl Unopened {
     ) -> Result<(Unopened, Replay), Error> {
         let (names, empty) = segment::non_empty(&*disk, dir)?;
         let (segments, replayer, end) = reader::replay_from(dir, &names, Replayer::new(start), |names| {
-            let segments = segment::open_all(
-                &*disk,
-                dir,
-                names,
-                if locks { Open::write().sequential() } else { Open::read() },
-            )?;
+            let options = if locks { Open::write().sequential() } else { Open::read() };
+            let segments = segment::open_all(&*disk, dir, names, options)?;
             for segment in segments.iter().filter(|_| locks) {
                 if !segment.file.lock(Lock::Ofd).map_err(Error::io("lock", &segment.path))? {
                     return Err(Error::Locked { file: segment.path.clone() });
@@ -83,9 +81,12 @@ impl Unopened {
             }
             Ok(segments)
         })?;
+
         debug_assert!(end.offset > 0, "appending would overwrite the head of the segment");
-        let (last_index, state) = (replayer.last_index, replayer.hard_state);
+        let last_index = replayer.last_index;
+        let state = replayer.hard_state;
         let replay = replayer.finish()?;
+
         let wal = Wal {
             disk,
             dir: dir.to_owned(),
@@ -103,6 +104,7 @@ impl Unopened {
             released_index: start.index,
             poisoned: false,
         };
+
         let remains = remains::read(wal.tail(), &end)?;
         Ok((Unopened { remains, wal, end, empty, state: replay.hard_state }, replay))
     }
@@ -112,12 +114,14 @@ impl Unopened {
         let segment_bytes = options.segment_bytes_in(&*self.wal.disk, &self.wal.dir);
         let mut wal = Wal { options, segment_bytes, ..self.wal };
         repair::clear_after(&*wal.disk, wal.tail(), &self.end, self.remains.is_some())?;
+
         // The next segment will reuse the sequence number of the empty one.
         if let Some(name) = self.empty {
             let path = wal.dir.join(name.to_string());
             wal.disk.remove(&path).map_err(Error::io("remove", &path))?;
             wal.disk.sync_dir(&wal.dir).map_err(Error::io("sync", &wal.dir))?;
         }
+
         if self.state != wal.state {
             wal.append(Some(&self.state), &[])?;
             wal.sync()?;
@@ -135,7 +139,8 @@ impl Wal {
         if Wal::exists(&*disk, dir) {
             return Err(Error::Exists { dir: dir.to_owned() });
         }
-        disk::create_dir_synced(&*disk, dir, 0o700).map_err(Error::io("create", dir))?;
+
+        disk::create_dir_synced(&*disk, dir, DIR_PERMISSIONS).map_err(Error::io("create", dir))?;
         let segment_bytes = options.segment_bytes_in(&*disk, dir);
         let segment = Segment::create(&*disk, dir, Name { seq: 0, index: 0 }, segment_bytes)?;
         let mut wal = Wal {
@@ -155,6 +160,7 @@ impl Wal {
             released_index: Index(0),
             poisoned: false,
         };
+
         wal.encoder.put_crc();
         wal.encoder.put_metadata(metadata);
         wal.save_snapshot(&SnapshotRecord::default())?;
@@ -196,7 +202,9 @@ impl Wal {
 
     /// Panics unless a write of Raft may follow the records so far. A start would refuse the log, or miss a vote.
     pub fn assert_follows(&self, hard_state: Option<&HardState>, entries: &[Entry]) {
-        let (old, new) = (self.state, hard_state.unwrap_or(&self.state));
+        let old = self.state;
+        let new = hard_state.unwrap_or(&self.state);
+
         if let Some(Entry { index, .. }) = entries.first() {
             assert!(
                 index.0 <= self.last_index + 1,
@@ -205,12 +213,14 @@ impl Wal {
             );
             assert!(*index > old.commit, "entry {index} would replace a committed one in the WAL");
         }
+
         assert!(new.term >= old.term, "the term in the WAL would fall from {} to {}", old.term, new.term);
         assert!(
             new.term > old.term || old.vote.is_none() || new.vote == old.vote,
             "the vote of term {} would change",
             old.term
         );
+
         let last = entries.last().map_or(self.last_index, |entry| entry.index.0);
         assert!(
             new.commit.0 <= last,
@@ -246,6 +256,7 @@ impl Wal {
         if record.index > Index(0) && record.conf_state.is_none() {
             return Err(Error::NoConfState { index: record.index });
         }
+
         self.poison_on_error(|wal| {
             wal.encoder.put_snapshot(&codec::snapshot_record_to_proto(record).encode_to_vec());
             let state = record.advance(wal.state);
@@ -374,12 +385,14 @@ impl Wal {
         // This segment must be durable before the next one exists. Readers accept a torn write only in the last one.
         tail.file.set_len(self.offset).map_err(Error::io("truncate", &tail.path))?;
         tail.file.sync().map_err(Error::io("sync", &tail.path))?;
+
         let name = Name { seq: tail.name.seq + 1, index: self.last_index + 1 };
         // The volume may have grown.
         self.segment_bytes = self.options.segment_bytes_in(&*self.disk, &self.dir);
         self.segments.push_back(Segment::create(&*self.disk, &self.dir, name, self.segment_bytes)?);
         self.offset = 0;
         self.allocated_bytes = None;
+
         // Earlier segments will be purged, so the head repeats what a reader needs from them, including the vote.
         self.encoder.put_crc();
         self.encoder.put_metadata(&self.metadata);
