@@ -1,9 +1,9 @@
 //! Direct I/O for files that are written sequentially and synced after every write, like WAL segments.
 //!
-//! With the page cache, even a small write causes a whole folio of several pages to be written. If the write reaches blocks that
-//! were never written, the next sync also has to commit the journal of the file system, which includes unrelated
-//! changes. Direct I/O writes only the changed sectors. A small write that reaches new blocks also fills the following
-//! blocks with zeros, so that later writes find them initialised.
+//! With the page cache, even a small write causes a whole folio of several pages to be written. If the write reaches
+//! blocks that were never written, the next sync also has to commit the journal of the file system, which includes
+//! unrelated changes. Direct I/O writes only the changed sectors. A small write that reaches new blocks also fills the
+//! following blocks with zeros, so that later writes find them initialised.
 
 use std::fs;
 use std::io;
@@ -68,6 +68,7 @@ impl Direct {
         if !fits || self.unsupported {
             return Ok(false);
         }
+
         if !continues_last_write {
             self.load(cached, offset)?;
         }
@@ -99,16 +100,20 @@ impl Direct {
         while !buf.is_empty() {
             let before = offset as usize % ALIGNMENT;
             let (part, rest) = buf.split_at(buf.len().min(CHUNK - before));
-            let (first, filled) = (offset - before as u64, before + part.len());
+            let first = offset - before as u64;
+            let filled = before + part.len();
             let write_end = self.write_end(first, filled, len);
+
             let chunk = &mut self.buffer[self.start..][..CHUNK];
             chunk[before..filled].copy_from_slice(part);
             let sectors = &mut chunk[..(write_end - first) as usize];
             sectors[filled..].fill(0);
             self.file.write_all_at(sectors, first)?;
+
             self.written = self.written.max(write_end);
             chunk.copy_within(filled - filled % ALIGNMENT..filled, 0);
-            (buf, offset) = (rest, offset + part.len() as u64);
+            buf = rest;
+            offset += part.len() as u64;
         }
         Ok(offset)
     }

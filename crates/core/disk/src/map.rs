@@ -102,7 +102,8 @@ impl Map {
         let Memory::Mapped(mapped) = &*self.memory else { return };
         let [start, end] = [range.start, range.end].map(|offset| offset.min(self.len()) as usize);
         for offset in (start..end).step_by(STEP_BYTES) {
-            let (advice, len) = (memmap2::UncheckedAdvice::DontNeed, STEP_BYTES.min(end - offset));
+            let advice = memmap2::UncheckedAdvice::DontNeed;
+            let len = STEP_BYTES.min(end - offset);
             // SAFETY: the range is within the mapping, which is shared and read-only. No data is lost, and existing
             // slices still show the same bytes.
             let advised = unsafe { mapped.unchecked_advise_range(advice, offset, len) };

@@ -24,6 +24,8 @@ const FREE_STEP_BYTES: u64 = 4 << 20;
 const FREE_STEP_PAUSE: Duration = Duration::from_millis(5);
 /// ext4 counts blocks as free that not even root can use: 2 % of the device, and at most this many.
 const INTERNAL_BLOCKS_MAX: u64 = 4096;
+/// Number of times that an allocation is tried while signals interrupt it.
+const ALLOCATE_ATTEMPTS: usize = 3;
 
 /// The file system of the operating system.
 #[derive(Clone, Copy, Debug, Default)]
@@ -79,6 +81,7 @@ impl Disk for OsDisk {
         fs::remove_file(path)?;
         // The removal must be durable before the file is truncated, because a crash could restore the name.
         self.sync_dir(parent(path))?;
+
         // A file with another hard link, such as a backup, must keep its content.
         let mut len = file.metadata().map_or(0, |meta| if meta.nlink() == 0 { meta.len() } else { 0 });
         while len > 0 {
@@ -119,6 +122,7 @@ impl Disk for OsDisk {
             // The file system has no size or does not report it, or seccomp refuses the call. Writes may still work.
             _ => return Ok(u64::MAX),
         };
+
         let mut blocks = stat.f_bavail;
         // Root may use reserved blocks. In btrfs, the difference between the two counts is space for metadata instead.
         if rustix::process::geteuid().is_root() && !self.copies_on_write(dir) {
@@ -203,6 +207,7 @@ impl File for OsFile {
         if let Some(direct) = &self.direct {
             direct.lock().invalidate();
         }
+
         let mut owned = bufs.to_vec();
         let mut rest = &mut owned[..];
         // Skip leading empty slices: a write of only empty slices returns 0, which would be reported as `WriteZero`.
@@ -253,7 +258,7 @@ impl File for OsFile {
             return Ok(());
         }
         // tmpfs starts over after each signal, and would never finish while a CPU profile is recorded.
-        let mut attempts = (0..3).map(|_| system::allocate(&self.file, len));
+        let mut attempts = (0..ALLOCATE_ATTEMPTS).map(|_| system::allocate(&self.file, len));
         match attempts.find(|result| *result != Err(Errno::INTR)).unwrap_or(Err(Errno::INTR)) {
             Ok(()) => {}
             Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::PERM | Errno::INTR) => {

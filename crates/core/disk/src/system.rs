@@ -28,6 +28,15 @@ mod linux {
 
     use super::FileSystem;
 
+    // The magic numbers of file systems, as `statfs` reports them.
+    const EXT4: u32 = 0xef53;
+    const TMPFS: u32 = 0x0102_1994;
+    const XFS: u32 = 0x5846_5342;
+    const BTRFS: u32 = 0x9123_683e;
+    const ZFS: u32 = 0x2fc1_2fc1;
+    const BCACHEFS: u32 = 0xca45_1a4e;
+    const NILFS: u32 = 0x3434;
+
     /// Opens a file for direct writes. Also returns the required alignments in the file and in memory.
     pub fn open_direct(path: &Path) -> Option<(File, usize, usize)> {
         let file = OpenOptions::new().write(true).custom_flags(libc::O_DIRECT).open(path).ok()?;
@@ -43,10 +52,9 @@ mod linux {
 
     pub fn file_system(dir: &Path) -> FileSystem {
         match rustix::fs::statfs(dir).map(|stat| stat.f_type as u32) {
-            Ok(0xef53 | 0x0102_1994) => FileSystem::Ext4OrTmpfs,
-            Ok(0x5846_5342) => FileSystem::Xfs,
-            // btrfs, ZFS, bcachefs and NILFS
-            Ok(0x9123_683e | 0x2fc1_2fc1 | 0xca45_1a4e | 0x3434) => FileSystem::CopyOnWrite,
+            Ok(EXT4 | TMPFS) => FileSystem::Ext4OrTmpfs,
+            Ok(XFS) => FileSystem::Xfs,
+            Ok(BTRFS | ZFS | BCACHEFS | NILFS) => FileSystem::CopyOnWrite,
             _ => FileSystem::Other,
         }
     }
@@ -66,7 +74,8 @@ mod linux {
     }
 
     fn set_lock(file: &File, kind: libc::c_int) -> nix::Result<libc::c_int> {
-        let (l_type, l_whence) = (kind as libc::c_short, libc::SEEK_SET as libc::c_short);
+        let l_type = kind as libc::c_short;
+        let l_whence = libc::SEEK_SET as libc::c_short;
         let whole_file = libc::flock { l_type, l_whence, l_start: 0, l_len: 0, l_pid: 0 };
         fcntl(file, FcntlArg::F_OFD_SETLK(&whole_file))
     }

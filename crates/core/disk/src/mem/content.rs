@@ -50,7 +50,8 @@ impl Content {
 
     pub(super) fn set_len(&mut self, len: u64) {
         if len < self.len {
-            let (page, within) = (len / PAGE as u64, (len % PAGE as u64) as usize);
+            let page = len / PAGE as u64;
+            let within = (len % PAGE as u64) as usize;
             self.pages.split_off(&(page + u64::from(within > 0)));
             if let Some(bytes) = self.pages.get_mut(&page) {
                 Arc::make_mut(bytes)[within..].fill(0);
@@ -195,6 +196,7 @@ impl Versions {
         // lost independently.
         let in_order = random.bool();
         let reached = random.usize(..=self.changes.len());
+
         for (at, (change, state)) in self.changes.iter().enumerate() {
             let outcome = match state {
                 SyncState::Synced => Outcome::Kept,
@@ -225,11 +227,13 @@ fn tear(content: &mut Content, change: &Change, random: &mut Rng) {
         Change::Write { data, offset } => (Some(data), *offset, data.len() as u64),
         Change::Zeros { len, offset } => (None, *offset, *len),
         Change::Len(len) => {
-            return if random.bool() {
-                content.set_len(*len)
-            };
+            if random.bool() {
+                content.set_len(*len);
+            }
+            return;
         }
     };
+
     if random.bool() && content.len() < offset + len {
         content.set_len(offset + len);
     }

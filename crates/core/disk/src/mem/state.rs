@@ -15,6 +15,8 @@ use crate::{Lock, Map, Open, SpaceReport, StableBorrows, Volume};
 /// Id of a file or directory.
 pub(super) type Inode = u64;
 const ROOT: Inode = 0;
+/// The free space that a disk without a capacity reports.
+const UNLIMITED_FREE_BYTES: u64 = 1 << 40;
 
 pub(super) struct State {
     nodes: BTreeMap<Inode, Node>,
@@ -127,7 +129,9 @@ impl State {
         restarted.next = self.next;
         restarted.capacity = self.capacity;
         restarted.volume = self.volume;
-        (restarted.copies_on_write, restarted.report) = (self.copies_on_write, self.report);
+        restarted.copies_on_write = self.copies_on_write;
+        restarted.report = self.report;
+
         for (inode, node) in &self.nodes {
             let node = match node {
                 Node::Dir(dir) => Node::Dir(dir.crash(&mut random)),
@@ -137,6 +141,7 @@ impl State {
             };
             restarted.nodes.insert(*inode, node);
         }
+
         restarted.remove_unreachable();
         restarted
     }
@@ -173,7 +178,9 @@ impl State {
     pub(super) fn free_bytes(&self) -> io::Result<u64> {
         self.check_power()?;
         Ok(match self.report {
-            SpaceReport::Exact | SpaceReport::HidesCopies => self.left_bytes().unwrap_or(1 << 40),
+            SpaceReport::Exact | SpaceReport::HidesCopies => {
+                self.left_bytes().unwrap_or(UNLIMITED_FREE_BYTES)
+            }
             SpaceReport::HidesSize | SpaceReport::HidesCause => u64::MAX,
         })
     }
@@ -345,6 +352,7 @@ impl State {
             }
             None => return Err(io::ErrorKind::NotFound.into()),
         };
+
         let handle = self.next;
         self.next += 1;
         self.file_mut(inode)?.handles.insert(handle);
@@ -385,6 +393,7 @@ impl State {
                 _ => {}
             }
         }
+
         if from_dir == to_dir {
             self.dir_mut(from_dir)?.change(vec![(from, None), (to, Some(inode))]);
         } else {
@@ -418,6 +427,7 @@ impl State {
                 _ => self.remove(&child)?,
             }
         }
+
         self.count()?;
         let (parent, name) = self.parent_and_name(path)?;
         self.dir_mut(parent)?.change(vec![(name, None)]);
@@ -503,6 +513,7 @@ impl State {
         let holders = if kind == Lock::Ofd { &mut file.ofd } else { &mut file.flock };
         let held_exclusively = holders.exclusive.is_some_and(|holder| holder != handle);
         let held_by_others = held_exclusively || holders.shared.iter().any(|holder| *holder != handle);
+
         if kind == Lock::FlockShared {
             if !held_exclusively {
                 holders.exclusive = None;
@@ -521,6 +532,7 @@ impl State {
         self.check_power()?;
         let len = usize::try_from(len).map_err(|_| io::ErrorKind::OutOfMemory)?;
         let file = self.file_mut(inode)?;
+
         let region = match file.regions.iter().filter_map(Weak::upgrade).find(|region| region.len() >= len) {
             Some(region) => region,
             None => {
@@ -532,6 +544,7 @@ impl State {
                 region
             }
         };
+
         let file_len = FileLen { cached: file.known_len.clone(), file: Weak::new() };
         Ok(Map::from_region(region, len, file_len, promise))
     }
