@@ -57,7 +57,10 @@ pub fn parse(cluster: &str) -> Result<BTreeMap<&str, Vec<Url>>, Error> {
         let (name, url) = pair.split_once('=').unwrap_or((pair, ""));
         members.entry(name).or_default().push(Url::parse(url).map_err(Error::InvalidUrl)?);
     }
-    members.values_mut().for_each(|urls| urls.sort_by_key(Url::to_string));
+
+    for urls in members.values_mut() {
+        urls.sort_by_key(Url::to_string);
+    }
     Ok(members)
 }
 
@@ -72,6 +75,7 @@ pub fn members(named: BTreeMap<&str, Vec<Url>>, token: &str) -> Result<Vec<Membe
         Member { id, name: name.to_owned(), peer_urls, ..Member::default() }
     };
     let mut members: Vec<Member> = named.into_iter().map(member).collect();
+
     let mut urls: Vec<&String> = members.iter().flat_map(|member| &member.peer_urls).collect();
     urls.sort_unstable();
     if urls.windows(2).any(|pair| pair[0] == pair[1]) {
@@ -79,6 +83,7 @@ pub fn members(named: BTreeMap<&str, Vec<Url>>, token: &str) -> Result<Vec<Membe
         let sorted_pairs: Vec<String> = pairs.collect::<BTreeSet<_>>().into_iter().collect();
         return Err(Error::DuplicateUrl(sorted_pairs.join(",")));
     }
+
     members.sort_by_key(|m| m.id);
     Ok(members)
 }
@@ -138,14 +143,17 @@ pub fn same_addresses(a: &[String], b: &[String], lookup: Lookup, retry: Retry<'
     if a.len() != b.len() {
         return Ok(false);
     }
+
     let resolve_missing = |urls: &[String], others: &[String]| -> Result<Vec<_>, String> {
         urls.iter().filter(|url| !others.contains(url)).map(|url| resolve(url, lookup, retry)).collect()
     };
-    let (a, b) = (resolve_missing(a, b)?, resolve_missing(b, a)?);
+    let only_in_a = resolve_missing(a, b)?;
+    let only_in_b = resolve_missing(b, a)?;
+
     let covers = |a: &[BTreeSet<String>], b: &[BTreeSet<String>]| {
         a.iter().all(|url| b.iter().any(|other| !url.is_disjoint(other)))
     };
-    Ok(covers(&a, &b) && covers(&b, &a))
+    Ok(covers(&only_in_a, &only_in_b) && covers(&only_in_b, &only_in_a))
 }
 
 /// Returns a URL once for each IP address of its host.
@@ -198,6 +206,7 @@ pub fn restored_cluster_id(members: &[Member], contents: &[u8]) -> u64 {
     )
 }
 
+/// Returns the first 8 bytes of a hash as a big-endian number.
 fn id_from_hash(sum: &[u8]) -> u64 {
     sum.iter().take(8).fold(0, |acc, byte| acc << 8 | u64::from(*byte))
 }
