@@ -9,7 +9,8 @@ const RETRY_MAX_MS: u64 = 8000;
 const USABLE_TIMEOUT_MS: u64 = 1000;
 /// A start that has never succeeded begins no attempt after this time.
 const START_TIMEOUT_MS: u64 = 60_000;
-/// The same with a members file. The member then says why it waits, and tries again when the others return.
+/// Replaces [`START_TIMEOUT_MS`] with a members file. The member then reports why it waits, and tries again when the
+/// others return.
 const LISTED_TIMEOUT_MS: u64 = 10_000;
 /// Bounds of the time for which a member serves after a failed repair. It doubles each time.
 const DELAY_MIN_MS: u64 = 10_000;
@@ -68,13 +69,15 @@ impl Repairs {
         self.plan = Some(Plan { is_usable: false, begun_ms: now_ms, pause_ms: 0 });
     }
 
-    /// The next run need not meet the same error, so the database gets a second chance.
+    /// Plans a repair after an error has ended a run. The next run need not meet the same error, so the database gets a
+    /// second chance.
     pub fn plan_after_run(&mut self, now_ms: u64, finding: Finding) {
         self.finding = Some(finding);
         self.plan = Some(Plan { is_usable: !self.has_failed, begun_ms: now_ms, pause_ms: 0 });
         self.has_failed = true;
     }
 
+    /// Returns what follows an attempt with this result.
     pub fn attempted(
         &mut self,
         now_ms: u64,
@@ -87,6 +90,7 @@ impl Repairs {
             self.delay_ms = 0;
             return Next::Start;
         };
+
         plan.pause_ms = (2 * plan.pause_ms).clamp(RETRY_MIN_MS, RETRY_MAX_MS);
         let next_ms = now_ms + plan.pause_ms;
         let timeout_ms = match (plan.is_usable, has_members_file) {
@@ -111,6 +115,7 @@ impl Repairs {
             RepairFailure::NoCopy | RepairFailure::Local if self.has_served && !has_members_file => {}
             RepairFailure::NoCopy | RepairFailure::Local | RepairFailure::Hopeless => return give_up,
         }
+
         self.plan = Some(plan);
         Next::Attempt(next_ms)
     }

@@ -29,10 +29,15 @@ use super::{Action, Files, Situation, Waiter};
 /// How a running cluster contradicts a member.
 #[derive(Clone, Copy)]
 enum Contradiction {
+    /// The cluster has had a leader, and lacks the URLs of the member.
     ServesWithoutIt,
+    /// The cluster was restored, and has never seen the member run.
     WasRestored,
+    /// Likewise, but the cluster has served, and lists the member.
     ExpectsItAfterRestore,
+    /// The cluster of a caller lists the member.
     StillListsIt,
+    /// The cluster has served, and has added the member, which has never run there.
     HasAddedIt,
 }
 
@@ -91,6 +96,7 @@ impl Waiter {
         if situation.files == Files::Restored {
             return None;
         }
+
         let has_served = running.members.iter().any(has_run);
         if is_listed && running.beginning.is_restored() && !own.is_some_and(has_run) {
             let expects_it = own.is_some() && has_served;
@@ -107,6 +113,7 @@ impl Waiter {
         if new_cluster.is_some_and(|new| new.own.id == own.id) && !has_run(own) && !is_alone {
             return None;
         }
+
         if !is_listed {
             // Whether it has a leader does not matter, because its quorum may lack only this member. But a cluster may be
             // recreated with fewer members while the old ones still call.
@@ -148,12 +155,12 @@ fn explain(contradiction: Contradiction, situation: &Situation, cluster: &Cluste
     match contradiction {
         Contradiction::ServesWithoutIt if situation.files == Files::Restored => {
             // A restore without URLs stores localhost. Nobody can join that, and the attempt would end its quorum.
-            let mut members = cluster.running.members.iter();
-            let join = match members
-                .any(|member| member.peer_urls.iter().any(|url| cluster.peer.peer_urls.contains(url)))
-            {
-                true => format!(" To join {peer} instead, run {add} there, move this data away, and {JOIN}."),
-                false => String::new(),
+            let is_peer =
+                |member: &Member| member.peer_urls.iter().any(|url| cluster.peer.peer_urls.contains(url));
+            let join = if cluster.running.members.iter().any(is_peer) {
+                format!(" To join {peer} instead, run {add} there, move this data away, and {JOIN}.")
+            } else {
+                String::new()
             };
             format!(
                 "it was restored as a cluster of one, but {peer} already serves in a cluster without {urls}. {}.{join} {COPY}",

@@ -22,6 +22,7 @@ impl Waiter {
         if situation.answers.running().next().is_some() {
             return Action::Wait(situation.explain_cluster().unwrap_or(reason));
         }
+
         let rescue = match (&situation.files, &situation.backup) {
             (Files::Empty, Some(backup)) => self.restore(situation, list, backup),
             (Files::Incomplete, _) if situation.has_only_copy(list) => {
@@ -50,9 +51,10 @@ impl Waiter {
 
         let mut statements = Vec::new();
         for caller in &situation.callers {
-            let advice = match self.running_callers.contains(caller) {
-                true => "; if its cluster is gone for good, restart this member",
-                false => "",
+            let advice = if self.running_callers.contains(caller) {
+                "; if its cluster is gone for good, restart this member"
+            } else {
+                ""
             };
             statements.push((caller.name.as_str(), answer_of(caller).map_err(|reason| reason + advice)));
         }
@@ -94,7 +96,8 @@ impl Waiter {
     }
 }
 
-/// An address can pass to another member while a name still resolves to it. Go etcd gives no name.
+/// Assigns an answer to the member that has given it. An address can pass to another member while a name still resolves
+/// to it. Go etcd gives no name.
 fn attribute<'a>(asked: &'a str, answer: Result<&'a Report, String>) -> Vec<Statement<'a>> {
     match answer {
         Ok(report) if !report.name.is_empty() && report.name.trim() != asked => {
@@ -110,7 +113,7 @@ fn attribute<'a>(asked: &'a str, answer: Result<&'a Report, String>) -> Vec<Stat
     }
 }
 
-/// Decides by the clusters that run. Returns `None` if there is none whose word counts.
+/// Decides by the clusters that run. Returns `None` if there is none whose answer counts.
 fn join(new: &NewCluster, statements: &[Statement<'_>]) -> Option<Action> {
     let clusters =
         || statements.iter().filter_map(|(name, report)| Some((name, report.as_ref().ok()?.running()?)));
@@ -127,33 +130,32 @@ fn join(new: &NewCluster, statements: &[Statement<'_>]) -> Option<Action> {
     let mut refusal = None;
     for (other, running) in clusters() {
         let members = &running.members;
-        refusal = Some(
-            match members.iter().find(|member| bootstrap::same_urls(&member.peer_urls, peer_urls)) {
-                None => format!(
-                    "the cluster of {other} does not list this member; run there: etcdctl member add {name} --learner --peer-urls={}",
-                    peer_urls.join(",")
-                ),
-                Some(listed) if has_run(listed.id) => format!(
-                    "this member has run before in the cluster of {other}; mount the volume with its data, or if that is lost \
+        let Some(listed) = members.iter().find(|member| bootstrap::same_urls(&member.peer_urls, peer_urls))
+        else {
+            refusal = Some(format!(
+                "the cluster of {other} does not list this member; run there: etcdctl member add {name} --learner --peer-urls={}",
+                peer_urls.join(",")
+            ));
+            continue;
+        };
+        if has_run(listed.id) {
+            refusal = Some(format!(
+                "this member has run before in the cluster of {other}; mount the volume with its data, or if that is lost \
                  and 'etcdctl diagnostic' finds a quorum, run there: etcdctl member replace {name}"
-                ),
-                // A member that has never seen a quorum does not know what the silent ones have done.
-                Some(_) if !are_all_heard && !members.iter().any(|member| has_run(member.id)) => continue,
-                Some(listed)
-                    if running.beginning.is_empty()
-                        && (running.cluster, listed.id) == (new.id, new.own.id) =>
-                {
-                    return Some(Action::Begin);
-                }
-                Some(listed) => {
-                    return Some(Action::Join {
-                        cluster: running.cluster,
-                        id: listed.id,
-                        members: members.clone(),
-                    });
-                }
-            },
-        );
+            ));
+            continue;
+        }
+        // A member that has never seen a quorum does not know what the silent ones have done.
+        if !are_all_heard && !members.iter().any(|member| has_run(member.id)) {
+            continue;
+        }
+
+        let is_own_bootstrap =
+            running.beginning.is_empty() && (running.cluster, listed.id) == (new.id, new.own.id);
+        if is_own_bootstrap {
+            return Some(Action::Begin);
+        }
+        return Some(Action::Join { cluster: running.cluster, id: listed.id, members: members.clone() });
     }
     refusal.map(Action::Wait)
 }
@@ -184,7 +186,7 @@ fn bootstrap(situation: &Situation, new: &NewCluster, statements: &[Statement<'_
             }
             Ok(Some(Bootstrap::Objects(reason))) | Err(reason) => reason.as_str(),
             Ok(Some(Bootstrap::Ready(_))) => continue,
-            // `join` has passed over it because of another member, whose reason is the one to show.
+            // `join` has skipped this member because of another one, whose reason is the one to show.
             Ok(None) if report.as_ref().is_ok_and(|report| report.running().is_some()) => continue,
             Ok(None) => "it does not say whether it is empty",
         };
@@ -192,6 +194,7 @@ fn bootstrap(situation: &Situation, new: &NewCluster, statements: &[Statement<'_
             "a new cluster needs all its members, and {other} is not ready: {reason}"
         ));
     }
+
     assert!(situation.files == Files::Empty, "a member with data bootstraps a new cluster");
     Action::Begin
 }

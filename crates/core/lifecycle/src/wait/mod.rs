@@ -165,6 +165,7 @@ impl Waiter {
                 .own_list()
                 .is_some_and(|list| rescue::not_empty(&situation.name, list, answers).is_none())
         };
+
         match action {
             Action::Wait(_) | Action::Restart | Action::AcceptMove | Action::PreviewSalvage => {}
             Action::Exit(_) | Action::ExitAsBootstrapped(_) => {

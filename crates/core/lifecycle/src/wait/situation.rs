@@ -142,7 +142,8 @@ impl Situation {
         })
     }
 
-    /// Returns the listed peers whose leader would matter, but who do not report it. Only a members file makes them.
+    /// Returns the listed peers whose leader would matter, but who do not report it. Only a member with a members file
+    /// reports its leader.
     pub fn unknown_leaders(&self) -> impl Iterator<Item = &Listed> {
         let may_begin = !matches!(self.files, Files::Unusable(..));
         self.others.iter().filter(move |peer| {

@@ -114,15 +114,16 @@ impl Waiter {
         let has_leader_changed = leader != first_leader && waited_ms >= self.hold_ms / 10;
         let is_overdue = waited_ms >= 2 * self.hold_ms;
         // Go etcd does not report its leader.
-        let has_cluster_changed = has_leader_changed || leader == 0 && is_overdue;
+        let has_cluster_changed = has_leader_changed || (leader == 0 && is_overdue);
         match finding {
             // Only a leader can contradict a member, and the next one may judge otherwise.
             LeaderExpectsEntries | Conflict | Disputed | FalseMembers | OldClusterRuns | OtherHistory
             | OnlyCopy => {
-                match self.has_seen_conflict {
+                if self.has_seen_conflict {
                     // Any other member could become a leader whose snapshot overwrites the files.
-                    true => situation.own_list().is_some_and(|list| situation.has_only_copy(list)),
-                    false => has_cluster_changed,
+                    situation.own_list().is_some_and(|list| situation.has_only_copy(list))
+                } else {
+                    has_cluster_changed
                 }
             }
             DamagedDatabase if !situation.repairs || self.has_seen_conflict => false,
@@ -131,7 +132,7 @@ impl Waiter {
             // Each start checks the files, and asks the other cluster, again.
             Refused | SecondCluster => is_overdue,
             // A name that did not resolve may have the stored address.
-            Moved => is_overdue || situation.updates_peer_urls && is_move_listed(situation),
+            Moved => is_overdue || (situation.updates_peer_urls && is_move_listed(situation)),
             DamagedLog | LostEntries | Unreadable | Wrong | UnsupportedVersion | Unmounted | Removed
             | OtherBeginning => false,
         }
@@ -163,8 +164,9 @@ fn confirm_removal(
 ) -> Option<Result<(), &'static str>> {
     let own_cluster = || situation.answers.running().filter(|(_, running)| history.is_in_cluster_of(running));
     // The leader itself may not be listed.
-    let witnesses = own_cluster().filter(|(_, running)| running.leader != 0 && running.removed.contains(&id));
-    let has_same_list = witnesses.map(|(report, _)| report.list == Some(list.to_string())).max()?;
+    let confirming =
+        own_cluster().filter(|(_, running)| running.leader != 0 && running.removed.contains(&id));
+    let has_same_list = confirming.map(|(report, _)| report.list == Some(list.to_string())).max()?;
 
     if own_cluster().any(|(_, running)| running.data == Data::Disputed) {
         return Some(Err("the data of its cluster is disputed; run 'etcdctl diagnostic'"));
