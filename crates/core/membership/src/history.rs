@@ -4,7 +4,7 @@ use bootstrap::{Beginning, Sameness};
 
 use crate::{Answers, Running};
 
-/// What the files of a stopped member still tell about its past.
+/// What the files of a stopped member still tell about its history.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct History {
     /// The id of the member.
@@ -80,6 +80,7 @@ impl History {
         if last_term < term {
             return Relation::Behind;
         }
+
         let may_have_entry = match leader.terms.iter().rfind(|(_, first_index)| *first_index <= index) {
             Some((leaders_term, _)) => *leaders_term == term,
             // The leader has compacted the entry, whose term was no higher than that of the oldest one left.

@@ -51,12 +51,15 @@ impl List {
                 pairs.push(normalize(pair).map_err(|error| format!("line {number}: {error}"))?);
             }
         }
+
         if pairs.is_empty() {
             return Err("it names no member; write one NAME=URL on each line".into());
         }
+
+        let cluster = pairs.join(",");
+        let named = bootstrap::parse(&cluster).map_err(|error| error.to_string())?;
         let members =
-            bootstrap::members(bootstrap::parse(&pairs.join(",")).map_err(|error| error.to_string())?, "")
-                .map_err(|_| "it has a URL twice; give each member its own")?;
+            bootstrap::members(named, "").map_err(|_| "it has a URL twice; give each member its own")?;
         let mut list = Vec::from_iter(
             members.into_iter().map(|Member { name, peer_urls, .. }| Listed { name, peer_urls }),
         );
@@ -150,7 +153,8 @@ fn commented_lines(file: Vec<u8>) -> Result<Vec<(String, String)>, String> {
 fn normalize(pair: &str) -> Result<String, String> {
     let malformed = || format!("{pair:?} is not of the form NAME=URL; write one member on each line");
     let (name, url) = pair.split_once('=').ok_or_else(malformed)?;
-    let (name, url) = (name.trim(), url.trim());
+    let name = name.trim();
+    let url = url.trim();
     // Quotes and invisible characters would name a member that never answers.
     let is_plain = |text: &str| {
         !text.is_empty() && text.chars().all(golang::is_print) && !text.contains(['"', '\'', '\\'])

@@ -9,6 +9,8 @@ use disk::Disk;
 const KEPT: &str = "removed-";
 /// Ends that name until all files are in place.
 const UNFINISHED: &str = ".tmp";
+/// Permissions of the directories for the old files.
+const DIR_PERMISSIONS: u32 = 0o700;
 
 /// Moves the files of the stopped member `id` to `removed-ID` in `data_dir`. A log outside of `member` stays on its own
 /// file system, in a directory of the same name. Returns that name.
@@ -47,9 +49,10 @@ pub fn finish(disk: &dyn Disk, data_dir: &Path, wal_dir: &Path) -> io::Result<()
         if disk.exists(wal_dir) {
             move_log(disk, wal_dir, &wal_dir.join(name))?;
         }
+
         // The result is a data directory, which the tools can read.
         let kept = data_dir.join(name);
-        disk::create_dir_synced(disk, &kept, 0o700)?;
+        disk::create_dir_synced(disk, &kept, DIR_PERMISSIONS)?;
         disk.rename(&data_dir.join(&entry), &kept.join("member"))?;
         disk.sync_dir(&kept)?;
         disk.sync_dir(data_dir)?;
@@ -58,7 +61,7 @@ pub fn finish(disk: &dyn Disk, data_dir: &Path, wal_dir: &Path) -> io::Result<()
 }
 
 fn move_log(disk: &dyn Disk, from: &Path, to: &Path) -> io::Result<()> {
-    disk::create_dir_synced(disk, to, 0o700)?;
+    disk::create_dir_synced(disk, to, DIR_PERMISSIONS)?;
     for file in disk.list(from)?.iter().filter(|file| !file.starts_with(KEPT) && *file != "lost+found") {
         disk.rename(&from.join(file), &to.join(file))?;
     }

@@ -30,6 +30,7 @@ impl Approval {
         let text = crate::list::lines(file)?.join(" ");
         let mut words = text.split_whitespace().map(str::to_owned);
         let approval = Approval { code: words.next().unwrap_or_default(), flags: words.collect() };
+
         let code = &approval.code;
         if !(code.is_empty() || [RECOVER, RESTORE, SALVAGE].iter().any(|kind| code.starts_with(kind))) {
             return Err(format!(
@@ -43,6 +44,7 @@ impl Approval {
                     .into(),
             );
         }
+
         let choices = if approval.is_recovery() { RECOVER_FLAGS } else { RESTORE_FLAGS };
         match approval.flags.iter().find(|flag| !choices.iter().any(|choice| flag.starts_with(choice))) {
             Some(flag) => {
@@ -75,10 +77,11 @@ pub fn survivor(view: &View) -> Option<Wait> {
     if has_leader {
         return None;
     }
-    if view.is_being_founded() || checks::is_majority(remaining, view.voters().count()) {
+    if view.is_being_bootstrapped() || checks::is_majority(remaining, view.voters().count()) {
         return missing_voter(view);
     }
-    // Whoever is not heard may have the best copy, or know of later members.
+
+    // A member that has not answered may have the best copy, or know of later members.
     let is_heard = |listed: &Listed| {
         view.answers
             .agreeing(listed, &view.list)
@@ -92,15 +95,17 @@ pub fn survivor(view: &View) -> Option<Wait> {
             None => Wait::for_newcomer(listed, view.explain_address(&listed.name, &listed.peer_urls)),
         });
     }
+
     // A recovery counts the entries anew, so a member that was removed before it can seem to be ahead.
     let own_cluster = || view.answers.running().filter(|(_, running)| running.cluster == view.cluster);
     let copies =
         own_cluster().filter(|(_, copy)| !own_cluster().any(|(_, other)| other.removed.contains(&copy.id)));
     let (report, best) =
         copies.max_by_key(|(_, running)| (running.data != Data::Damaged, running.log_end, running.id))?;
-    let cause = match best.id == view.own {
-        true => Cause::Survivor(recovery_code(view, best.log_end)),
-        false => Cause::BetterSurvivor,
+    let cause = if best.id == view.own {
+        Cause::Survivor(recovery_code(view, best.log_end))
+    } else {
+        Cause::BetterSurvivor
     };
     Some(Wait { id: Some(best.id), name: report.name.clone(), cause })
 }
@@ -129,7 +134,8 @@ pub fn heard(view: &View) -> Vec<String> {
     listed.map(|listed| listed.name.clone()).chain(members.map(|member| golang::hex(member.id))).collect()
 }
 
-/// The code changes with the next leader, who appends an entry. A recovery counts anew, but has other members.
+/// Returns the code that orders a recovery. It changes with the next leader, who appends an entry. A recovery counts the
+/// entries anew, but its cluster has other members.
 fn recovery_code(view: &View, (term, index): (u64, u64)) -> String {
     let numbers = view.members.iter().map(|member| member.id).chain([view.cluster, view.own, term, index]);
     let hash = bootstrap::member_id(&Vec::from_iter(numbers.map(|number| format!("{number},"))), "", None);

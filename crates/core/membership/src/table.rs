@@ -20,10 +20,10 @@ use crate::{Answer, Cause, Data, List, Listed, View, Wait, checks};
 
 /// Time for which the reason of a removal must last. Stale DNS answers end within it.
 pub const HOLD_MS: u64 = 30_000;
-/// A member is replaced this often within [`RATION_HOLDS`]. Each time costs the leader a copy of its database.
+/// A member is replaced this often within [`REPLACEMENT_PERIOD_HOLDS`]. Each time costs the leader a copy of its database.
 const REPLACEMENTS_MAX: usize = 3;
 /// An hour, in multiples of [`HOLD_MS`].
-const RATION_HOLDS: u64 = 120;
+const REPLACEMENT_PERIOD_HOLDS: u64 = 120;
 
 /// What the leader does next.
 #[derive(Clone, Debug, PartialEq)]
@@ -91,9 +91,10 @@ impl Reconciler {
         steps.extend(view.newcomers().map(|listed| for_newcomer(view, listed)));
         let step = steps.into_iter().min_by_key(rank).unwrap_or(Step::Rest);
 
-        if let Step::Remove(id, Removal::Empty | Removal::Unusable) = step {
-            let old = view.members.iter().find(|member| member.id == id);
-            self.replaced.extend(old.map(|old| (id, (old.peer_urls.clone(), now_ms))));
+        if let Step::Remove(id, Removal::Empty | Removal::Unusable) = step
+            && let Some(old) = view.members.iter().find(|member| member.id == id)
+        {
+            self.replaced.insert(id, (old.peer_urls.clone(), now_ms));
         }
         step
     }
@@ -106,17 +107,19 @@ impl Reconciler {
         if !is_continuous {
             self.interrupt();
         }
+
         let reasons =
             view.members.iter().filter_map(|member| Some((member.id, reason_to_remove(view, member)?)));
         self.since =
             reasons.map(|reason| (reason, self.since.get(&reason).copied().unwrap_or(now_ms))).collect();
-        self.replaced.retain(|_, (_, at_ms)| now_ms < *at_ms + RATION_HOLDS * self.hold_ms);
+        self.replaced.retain(|_, (_, at_ms)| now_ms < *at_ms + REPLACEMENT_PERIOD_HOLDS * self.hold_ms);
     }
 
     fn for_member(&self, now_ms: u64, view: &View, member: &Member) -> Step {
         let has_held = |removal: Removal| {
             self.since.get(&(member.id, removal)).is_some_and(|since_ms| now_ms >= since_ms + self.hold_ms)
         };
+
         let step = if view.entry_of(member).is_none() {
             dismiss(view, member, has_held(Removal::Omitted))
         } else if has_held(Removal::Empty) {
@@ -152,9 +155,11 @@ fn rank(step: &Step) -> u8 {
         Step::Promote(_) => 0,
         Step::Remove(..) | Step::HandOver(_) => 1,
         Step::Add(_) => 2,
-        Step::Wait(Wait { cause: Cause::NoRoom, .. }) => 5,
-        Step::Wait(Wait { cause: Cause::Omitted, .. }) => 4,
-        Step::Wait(_) => 3,
+        Step::Wait(Wait { cause, .. }) => match cause {
+            Cause::Omitted => 4,
+            Cause::NoRoom => 5,
+            _ => 3,
+        },
         Step::Rest => 6,
     }
 }
@@ -168,6 +173,7 @@ fn obstacle(view: &View) -> Option<Wait> {
     if let Some(voter) = view.voters().find(lacks_flag) {
         return Some(Wait::for_member(voter, Cause::Unsupported));
     }
+
     let (agreeing, others): (Vec<_>, Vec<_>) = view.voters().partition(|voter| view.agrees(voter));
     if checks::is_majority(agreeing.len(), agreeing.len() + others.len()) {
         return None;
@@ -184,6 +190,7 @@ fn reason_to_remove(view: &View, member: &Member) -> Option<Removal> {
     if view.entry_of(member).is_some() {
         return view.is_empty(member).then_some(Removal::Empty);
     }
+
     let mut staying = view.members.iter().filter(|other| view.entry_of(other).is_some());
     let has_same_list =
         |other| view.agrees(other) || view.is_empty(other) || view.asks_for_replacement(other);
@@ -196,9 +203,9 @@ fn dismiss(view: &View, member: &Member, has_held: bool) -> Result<Step, Cause> 
         Some(_) if view.is_connected(member) || view.running(member).is_some() => {
             return Err(Cause::OtherUrls);
         }
-        // It must make way for its successor at another address.
+        // The member must make way for its successor at another address.
         Some(successor) => view.answers.is_empty(successor, &view.list),
-        // It may hold the place that a newcomer needs.
+        // The learner may hold the place that a newcomer needs.
         None if member.is_learner => true,
         None => view
             .list
@@ -220,9 +227,10 @@ fn remove(view: &View, member: &Member, removal: Removal) -> Result<Step, Cause>
     if member.id != view.own {
         return Ok(Step::Remove(member.id, removal));
     }
-    let heir =
+
+    let successor =
         view.voters().find(|voter| view.entry_of(voter).is_some() && view.has_data(voter, Data::Sound));
-    heir.map(|heir| Step::HandOver(heir.id)).ok_or(Cause::Needed(checks::Risk::LastGoodCopy))
+    successor.map(|successor| Step::HandOver(successor.id)).ok_or(Cause::Needed(checks::Risk::LastGoodCopy))
 }
 
 fn promote(view: &View, learner: &Member) -> Result<Step, Cause> {

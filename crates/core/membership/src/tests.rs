@@ -248,7 +248,7 @@ fn recovery_is_offered_to_the_best_survivor_and_for_one_incident() {
 }
 
 #[test]
-fn founder_that_starts_first_offers_no_recovery() {
+fn member_that_bootstraps_first_offers_no_recovery() {
     let alone = |listed: &[u64], began_empty: bool| {
         let view = view(&[1, 2, 3], listed).with_running(1, |running| running.leader = 0);
         View { began_empty, ..view.wiped(2).wiped(3) }

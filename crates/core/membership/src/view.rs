@@ -16,7 +16,7 @@ pub struct View {
     pub own: u64,
     /// The id of its cluster.
     pub cluster: u64,
-    /// Whether it has founded that cluster without data.
+    /// Whether it has bootstrapped that cluster without data.
     pub began_empty: bool,
     /// Its term.
     pub term: u64,
@@ -49,8 +49,8 @@ impl View {
         self.members.iter().all(is_in_place) && self.newcomers().next().is_none()
     }
 
-    /// Returns whether the empty members have yet to found this cluster, which they do by themselves.
-    pub(crate) fn is_being_founded(&self) -> bool {
+    /// Returns whether the empty members have yet to bootstrap this cluster, which they do by themselves.
+    pub(crate) fn is_being_bootstrapped(&self) -> bool {
         // Members publish their client URLs at their first start.
         let is_awaited = |member: &Member| member.client_urls.is_empty() && self.entry_of(member).is_some();
         self.began_empty && self.members.iter().all(is_awaited) && self.newcomers().next().is_none()
