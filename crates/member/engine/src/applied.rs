@@ -51,7 +51,7 @@ impl AppliedState {
         self.restores.send_replace(());
     }
 
-    /// Returns a receiver that changes with each such snapshot.
+    /// Returns a receiver that changes whenever a snapshot from the leader replaces the store.
     pub fn subscribe_restores(&self) -> watch::Receiver<()> {
         self.restores.subscribe()
     }
@@ -148,7 +148,7 @@ impl Leadership {
         self.started.send_replace(true);
     }
 
-    /// Returns whether the member must serve no keys. It may have forgotten entries that it has shown before its restart.
+    /// Returns whether the member must not serve keys yet. It may lack entries that clients have read before its restart.
     #[inline]
     pub fn is_starting(&self) -> bool {
         self.is_starting.load(Ordering::Acquire)

@@ -57,12 +57,13 @@ pub use writer::CopyWriter;
 
 /// Number of bytes that are read from the database at a time.
 const CHUNK_BYTES: usize = 128 * 1024;
-/// The same for another member. There are few such transfers, and each chunk wakes a thread.
+/// Like [`CHUNK_BYTES`], for a transfer to another member. There are few such transfers, and each chunk wakes a thread.
 const PEER_CHUNK_BYTES: usize = 512 * 1024;
 /// Limit on the chunks that are buffered between file and connection.
 pub const CHUNKS_MAX: usize = 4;
 /// The timeout of a [`StallTimer`] between members.
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// The receiver must take this many bytes within each timeout of a [`StallTimer`].
 const STALL_BYTES: u64 = 1 << 20;
 
 /// Why a copy was not sent.
@@ -76,7 +77,7 @@ pub enum CopyError {
     Io(#[from] io::Error),
 }
 
-/// The rule for stalls: the receiver must take each MiB within a timeout.
+/// Detects a stalled transfer: the receiver must take each MiB within a timeout.
 pub struct StallTimer {
     timeout: Duration,
     deadline: Instant,
@@ -119,8 +120,8 @@ impl PinnedCopy {
         PinnedCopy { source: Arc::new(source), database, is_disputed: false }
     }
 
-    /// Returns the copy of a Raft snapshot. The applier has [accepted](replica::DataStatus::sends_snapshot) a dispute that
-    /// exists by now.
+    /// Returns the copy for a Raft snapshot. If the data is already disputed, the applier has
+    /// [decided](replica::DataStatus::sends_snapshot) to send it anyway.
     pub(crate) fn of_snapshot(source: SnapshotSource, database: Database) -> PinnedCopy {
         PinnedCopy { is_disputed: database.data_status().is_disputed(), ..PinnedCopy::new(source, database) }
     }
@@ -136,22 +137,24 @@ impl PinnedCopy {
 
     fn read_up_to(&self, offset: u64, bytes: usize) -> Result<Bytes, CopyError> {
         let data_status = self.database.data_status();
-        if data_status.is_damaged() || data_status.is_disputed() && !self.is_disputed {
+        if data_status.is_damaged() || (data_status.is_disputed() && !self.is_disputed) {
             return Err(CopyError::Suspect);
         }
+
         let mut chunk = vec![0; bytes];
         let read = self.source.read_at(&mut chunk, offset);
         if read.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::InvalidData) {
             self.database.request_comparison();
         }
+
         match read? {
             0 => Err(io::Error::other("unexpected EOF").into()),
             len => Ok(Bytes::from(chunk).slice(..len)),
         }
     }
 
-    /// Returns a body for another member with `head` and the database, and the future that fills it as fast as the
-    /// commits in `stats` allow. After an error the body ends early. If the body is dropped, the future ends without one.
+    /// Returns a body for another member with `head` and the database, and the future that fills the body as fast as
+    /// the commits in `stats` allow. After an error, the body ends early. If the body is dropped, the future returns `Ok`.
     pub fn send(
         self,
         head: Bytes,
@@ -160,10 +163,12 @@ impl PinnedCopy {
     ) -> (CopyBody, impl Future<Output = Result<(), CopyError>>) {
         let (to_body, chunks) = mpsc::channel(1);
         let body = CopyBody { chunks, left_bytes: head.len() as u64 + self.source.len() };
+
         let sending = async move {
             let (sender, mut chunks) = mpsc::channel(CHUNKS_MAX);
             let _reading =
                 nonblocking::blocking::run_alone("snapshot", move || self.read_all(head, &stats, &sender))?;
+
             let mut timer = StallTimer::start(STALL_TIMEOUT);
             while let Some(chunk) = timer.limit(chunks.recv()).await?.transpose()? {
                 let bytes = chunk.len() as u64;
@@ -177,11 +182,18 @@ impl PinnedCopy {
     }
 
     fn read_all(&self, head: Bytes, stats: &Stats, to: &mpsc::Sender<Result<Bytes, CopyError>>) {
-        let (mut chunk, mut offset, mut pacer) = (Ok(head), 0, Pacer::start(stats));
+        let mut chunk = Ok(head);
+        let mut offset = 0;
+        let mut pacer = Pacer::start(stats);
+
         while to.blocking_send(chunk).is_ok() && offset < self.source.len() {
             pacer.admit(PEER_CHUNK_BYTES as u64);
             chunk = self.read_up_to(offset, PEER_CHUNK_BYTES);
-            offset = chunk.as_ref().map_or(self.source.len(), |chunk| offset + chunk.len() as u64);
+            offset = match &chunk {
+                Ok(chunk) => offset + chunk.len() as u64,
+                // The error is sent, and ends the loop.
+                Err(_) => self.source.len(),
+            };
         }
     }
 }

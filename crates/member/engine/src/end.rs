@@ -87,10 +87,14 @@ impl Failure {
         if self.0.first.set(fatal.clone()).is_err() {
             return;
         }
-        if let Some(database) = self.0.database.as_ref().filter(|_| fatal.is_damaged_database()) {
+
+        if fatal.is_damaged_database()
+            && let Some(database) = &self.0.database
+        {
             // Without the marker, the first comparison after a restart finds the damage.
             let _ = database.mark_unreadable();
         }
+
         match self.0.on_fatal {
             Some(on_fatal) => on_fatal(&fatal),
             None => logging::error!(fatal.what, "error" = fatal.error),
@@ -127,7 +131,7 @@ impl Failure {
         tokio::spawn(self.guarded(task));
     }
 
-    /// Returns `task` such that its panic ends the member.
+    /// Wraps `task`, so that its panic ends the member.
     pub fn guarded<F: Future<Output = ()>>(&self, task: F) -> impl Future<Output = ()> + use<F> {
         let failure = self.clone();
         async move {

@@ -12,8 +12,8 @@ use crate::metrics::Row;
 /// The response to a request of a peer, or `None` if its path does not belong to the feature.
 pub type Route<'a> = Option<BoxFuture<'a, Response<Body>>>;
 
-/// Work beside the requests of clients. The first six methods are called in their order, but a member can stop at
-/// any time.
+/// Background work that runs beside the requests of clients. The methods from `check` to `finish` are called in the
+/// order of their declaration, but a member can stop at any time.
 pub trait Feature: Send + Sync {
     /// Runs before anything is served. An error ends the member with [`crate::end::End::Inconsistent`].
     fn check(&self) -> BoxFuture<'_, Result<(), String>> {

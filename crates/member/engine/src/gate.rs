@@ -4,6 +4,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use usage::{Demand, Flow, Limits};
 
+/// Limits the cost of the work in progress. Further requests wait in a queue.
 pub struct Gate(Mutex<usage::Gate<oneshot::Sender<()>>>);
 
 /// A place in the queue. Dropping it gives the turn to the next request.
@@ -43,7 +44,8 @@ impl Gate {
     /// Changes the window and its reserve. The queue moves with the next [`Gate::leave`].
     pub fn set_window(&self, window: u64, reserve: u64) {
         let limits = &mut self.0.lock().limits;
-        (limits.window, limits.reserve) = (window, reserve);
+        limits.window = window;
+        limits.reserve = reserve;
     }
 }
 

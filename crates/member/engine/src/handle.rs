@@ -267,7 +267,10 @@ impl Engine {
     pub fn leader_urls(&self) -> Option<Vec<String>> {
         let leader = self.leadership.soft_state().leader.0;
         let members = self.store.members();
-        (leader != self.id).then(|| members.list.get(&leader).map(|member| member.peer_urls.clone()))?
+        if leader == self.id {
+            return None;
+        }
+        members.list.get(&leader).map(|member| member.peer_urls.clone())
     }
 
     /// Waits until a read of the store sees every write that was acknowledged before this call.
@@ -275,9 +278,11 @@ impl Engine {
         if self.leadership.allows_local_reads(self.applied.index()) {
             return Ok(());
         }
+
         let deadline = tokio::time::Instant::now() + self.request_timeout;
         loop {
             match tokio::time::timeout_at(deadline, self.reads.join()).await {
+                // The round has failed because this member is sick. A read that cannot move to another member joins the next.
                 Ok(Ok(Err(status))) if status.referral.is_some() && !sickness::is_movable() => {}
                 Ok(Ok(result)) => return result,
                 Ok(Err(_)) => return Err(status::STOPPED),
@@ -332,8 +337,8 @@ impl Engine {
         self.store.members().voters().eq([self.id])
     }
 
-    /// Returns whether another voter responds and knows of no damage. That is assumed until this member has unreadable
-    /// data and has asked.
+    /// Returns whether another voter responds and knows of no damage. Such a voter is assumed to exist until this member
+    /// finds unreadable data and asks its peers.
     pub fn has_intact_peer(&self) -> bool {
         self.has_intact_peer.load(Ordering::Relaxed) && !self.is_only_voter()
     }
@@ -345,18 +350,17 @@ impl Engine {
 
     /// Returns what the operator can do if the database of this member is damaged.
     pub fn remedy_for_damage(&self) -> String {
-        match self.is_only_voter() {
-            true => {
-                "there is no other voter, so run 'etcdctl diagnostic' for the command that salvages it, or restore a backup. A restart may be refused".into()
-            }
-            false if !self.has_intact_peer() => {
-                "no intact voter responds, so start all members and run 'etcdctl diagnostic'".into()
-            }
-            false if self.config.auto_repair => format!(
+        if self.is_only_voter() {
+            "there is no other voter, so run 'etcdctl diagnostic' for the command that salvages it, or restore a backup. A restart may be refused".into()
+        } else if !self.has_intact_peer() {
+            "no intact voter responds, so start all members and run 'etcdctl diagnostic'".into()
+        } else if self.config.auto_repair {
+            format!(
                 "it repairs itself as soon as the others are an intact quorum of Balsa. Beside Go members, run '{}'",
                 replica::replace_command(&self.config.name)
-            ),
-            false => format!("--auto-repair or '{}' restores it", replica::replace_command(&self.config.name)),
+            )
+        } else {
+            format!("--auto-repair or '{}' restores it", replica::replace_command(&self.config.name))
         }
     }
 

@@ -1,6 +1,6 @@
-//! Runs a `replica` with real threads, clocks and peers. [`Life`] starts and stops it on the files that
-//! the crate `start` has opened, and [`Engine`] is the handle with
-//! which the crates above propose, read, watch and pin copies. This crate knows no request handler and no [`Feature`].
+//! Runs a `replica` with real threads, clocks and peers. [`Life`] starts and stops it on the files that the crate `start`
+//! has opened, and [`Engine`] is the handle with which the crates above propose, read, watch and pin copies. This crate
+//! knows no request handler and no [`Feature`].
 //!
 //! Files in the data directory are opened only through `disk`. No lock is held across an `await`. ARCHITECTURE.md,
 //! "Threads", says when an event loop waits for the disk.

@@ -24,8 +24,12 @@ use crate::stats::Stats;
 use crate::stats::cause::Cause;
 use crate::{task, waiters};
 
-/// Time within which the other members call one that has started.
+/// Time within which the other members connect to a member that has started.
 const CONNECT_TIME: Duration = Duration::from_millis(300);
+/// Interval at which a starting member checks whether a peer has connected.
+const CONNECT_POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// Interval at which a starting member updates the reason why it is not ready.
+const REASON_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Time for which a removed leader still runs, as in etcd, so that the others learn that the removal is committed.
 const REMOVED_PAUSE: Duration = Duration::from_secs(1);
@@ -86,14 +90,17 @@ impl Life {
         } = opened;
         let (stop, stopping) = watch::channel(false);
         database.load_status()?;
-        let (removed, failure) =
-            (Arc::new(Notify::new()), Failure::new(host.on_fatal, Some(database.clone())));
+        let removed = Arc::new(Notify::new());
+        let failure = Failure::new(host.on_fatal, Some(database.clone()));
+
         let stats = Stats::continuing(standby.refusals.clone(), config.metrics == Metrics::Extensive);
         stats.metrics.go_sched_gomaxprocs_threads.set(resources::cpus() as f64);
+
         // Peers have an event loop of their own, so that neither clients nor the disk delay messages between members.
         let peer_server =
             Server::start("peer", 1, peer_limits, stats.refusals.clone(), stopping.clone(), |_| ())?;
         stats.peer_connections.get_or_init(|| peer_server.connections().clone());
+
         let parts = Parts {
             config,
             host,
@@ -111,15 +118,18 @@ impl Life {
             lifecycle_log::fast_forwarded(&parts.config, member.member_id, member.initial_ticks);
         }
         let (engine, threads) = assemble(parts, member)?;
-        let (hub, waiters, on_loop) = (engine.hub().clone(), engine.waiters().clone(), failure.clone());
+
+        let hub = engine.hub().clone();
+        let waiters = engine.waiters().clone();
+        let loop_failure = failure.clone();
         let refusals = engine.stats().refusals.clone();
         let (stop_clients, stopping) = watch::channel(false);
         let client_server =
             Server::start("client", waiters.loops(), client_limits, refusals, stopping, move |index| {
-                on_loop.spawn_task(hub.clone().deliver(index));
+                loop_failure.spawn_task(hub.clone().deliver(index));
                 waiters::enter_event_loop(index);
                 crate::metrics::enter_event_loop(index);
-                on_loop.spawn_task(waiters.clone().deliver(index));
+                loop_failure.spawn_task(waiters.clone().deliver(index));
             });
         let client_server = match client_server {
             Ok(server) => server,
@@ -128,6 +138,7 @@ impl Life {
                 return Err(error.into());
             }
         };
+
         engine.stats().client_connections.get_or_init(|| client_server.connections().clone());
         let listeners = Some(listeners);
         Ok(Life {
@@ -163,9 +174,12 @@ impl Life {
         on_ready: impl FnOnce(),
         stop_requested: impl Future<Output = ()>,
     ) -> End {
-        let (engine, removed, failure) = (self.engine.clone(), self.removed.clone(), self.failure.clone());
+        let engine = self.engine.clone();
+        let removed = self.removed.clone();
+        let failure = self.failure.clone();
         let stop_clients = self.stop_clients.clone();
         let mut stop_requested = std::pin::pin!(stop_requested);
+
         let serving = async {
             if let Err(reason) = self.serve(services).await {
                 return End::Inconsistent(reason);
@@ -173,6 +187,7 @@ impl Life {
             on_ready();
             std::future::pending().await
         };
+
         let ending = async {
             let end = tokio::select! {
                 end = serving => end,
@@ -194,16 +209,19 @@ impl Life {
                 engine.waiters().close();
                 tokio::task::yield_now().await;
             }
+
             lifecycle_log::closing(engine.config());
             if end == End::Stopped {
                 engine.hand_over_leadership().await;
             }
             end
         };
+
         let end = tokio::select! {
             end = ending => end,
             fatal = failure.wait() => End::Failed(fatal),
         };
+
         if end == End::Stopped {
             // The listeners and the rounds of reads need this thread, which `Life::stop` blocks.
             self.stop.send_replace(true);
@@ -223,24 +241,19 @@ impl Life {
                 return Ok(());
             };
             let engine = &self.engine;
+
             self.standby.set_reason("this member is comparing its data with the other members");
             for feature in &self.features {
                 feature.check().await?;
             }
+
             self.standby.set_reason(WAITS_FOR_QUORUM);
             // The metrics ports would report readiness as soon as there is a leader.
             let awaits_root = task::root_user::is_pending(engine);
             let late_metrics = if awaits_root { std::mem::take(&mut metrics) } else { Vec::new() };
             self.serve_peers_and_metrics(&services, peers, metrics);
-            self.failure.spawn_task(engine.waiters().clone().sweep(engine.request_timeout()));
-            self.failure.spawn_task(ReadRounds::run(engine.clone()));
-            self.failure.spawn_task(task::version::run(engine.clone()));
-            self.failure.spawn_task(task::releases::run(engine.clone()));
-            self.failure.spawn_task(task::advance::run(engine.clone()));
-            self.failure.spawn_task(task::certificates::run(engine.clone()));
-            self.features.iter().for_each(|feature| self.failure.spawn_task(feature.clone().run()));
-            self.failure.spawn_task(task::purge(engine.clone(), self.threads.snap.clone()));
-            self.failure.spawn_task(task::flags::run(engine.clone()));
+            self.spawn_tasks();
+
             if awaits_root {
                 tokio::select! {
                     () = task::root_user::run(engine) => {}
@@ -248,8 +261,9 @@ impl Life {
                 }
                 self.serve_metrics(&services, late_metrics);
             }
+
             let mut listeners = Some((clients, http));
-            let mut open =
+            let mut open_clients =
                 || listeners.take().map(|(clients, http)| self.serve_clients(&services, clients, http));
             let open_early = async {
                 self.wait_stranded().await;
@@ -257,7 +271,7 @@ impl Life {
                     "no quorum responds; serving only status, members and snapshots. Run 'etcdctl diagnostic'"
                 );
                 self.features.iter().cloned().for_each(Feature::stranded);
-                open();
+                open_clients();
                 std::future::pending().await
             };
             tokio::select! {
@@ -265,19 +279,36 @@ impl Life {
                 () = open_early => {}
                 () = self.explain_wait(WAITS_FOR_QUORUM) => {}
             }
+
             task::root_user::log_state(engine);
             let _ = tokio::time::timeout(CONNECT_TIME, self.wait_connected()).await;
             self.features.iter().cloned().for_each(Feature::ready);
             engine.leadership().publish_start();
             log::info!("ready to serve client requests");
             lifecycle_log::ready(&self.started);
-            open();
+            open_clients();
             Ok(())
         })
     }
 
-    /// Returns when the running peers count this member as connected. Scripts wait 5 s from its readiness until they change
-    /// the members, because the peers wait 5 s from this moment.
+    /// Starts the background tasks of the engine and of the features.
+    fn spawn_tasks(&self) {
+        let engine = &self.engine;
+        self.failure.spawn_task(engine.waiters().clone().sweep(engine.request_timeout()));
+        self.failure.spawn_task(ReadRounds::run(engine.clone()));
+        self.failure.spawn_task(task::version::run(engine.clone()));
+        self.failure.spawn_task(task::releases::run(engine.clone()));
+        self.failure.spawn_task(task::advance::run(engine.clone()));
+        self.failure.spawn_task(task::certificates::run(engine.clone()));
+        for feature in &self.features {
+            self.failure.spawn_task(feature.clone().run());
+        }
+        self.failure.spawn_task(task::purge(engine.clone(), self.threads.snap.clone()));
+        self.failure.spawn_task(task::flags::run(engine.clone()));
+    }
+
+    /// Waits until the running peers count this member as connected. Peers refuse membership changes for 5 s from that
+    /// moment, and scripts count those 5 s from the moment at which this member is ready.
     async fn wait_connected(&self) {
         let members = self.engine.store().members();
         let peers = members.list.keys().filter_map(|id| self.engine.peers().get(raft::MemberId(*id)));
@@ -286,7 +317,7 @@ impl Life {
             while !is_done {
                 is_done = peer.has_connected() || peer.problem() == Some(link::Problem::Refused.name());
                 // The last pause lets the response reach the peer.
-                tokio::time::sleep(Duration::from_millis(5)).await;
+                tokio::time::sleep(CONNECT_POLL_INTERVAL).await;
             }
         }
     }
@@ -297,14 +328,16 @@ impl Life {
         loop {
             tokio::time::sleep(STRANDED_TIME).await;
             let members = engine.store().members();
+            let has_served = members.list.get(&engine.id()).is_some_and(|own| !own.client_urls.is_empty());
+            if !has_served || engine.leadership().has_leader() {
+                continue;
+            }
+
             let reached = members.voters().filter(|id| {
                 *id == engine.id() || engine.peers().active_since(raft::MemberId(*id)).is_some()
             });
-            let has_served = members.list.get(&engine.id()).is_some_and(|own| !own.client_urls.is_empty());
-            if has_served
-                && !engine.leadership().has_leader()
-                && 2 * reached.count() <= members.voters().count()
-            {
+            let reaches_quorum = 2 * reached.count() > members.voters().count();
+            if !reaches_quorum {
                 return;
             }
         }
@@ -322,6 +355,7 @@ impl Life {
             log::info!("cmux::serve", "address" = listener.address());
             self.peer_server.listen(listener, Service { security, ..services.peer.clone() });
         }
+
         if !engine.config().client_tls.is_empty() {
             log::info!(
                 "starting with client TLS",
@@ -352,7 +386,7 @@ impl Life {
                 )
             });
             self.standby.set_reason(failure.as_deref().unwrap_or(usual));
-            tokio::time::sleep(Duration::from_millis(500)).await;
+            tokio::time::sleep(REASON_INTERVAL).await;
         }
     }
 
@@ -373,6 +407,7 @@ impl Life {
         };
         let clients = clients.into_iter().map(|bound| (bound, traffic, service.clone()));
         let http = http_only.into_iter().map(|bound| (bound, "http", services.http.clone()));
+
         for (BoundListener { listener, security }, traffic, service) in clients.chain(http) {
             let address = listener.address();
             if !matches!(security, Security::Tls(..)) {
@@ -385,6 +420,7 @@ impl Life {
             if !matches!(security, Security::Plain) {
                 log::info!("serving client traffic securely", "traffic" = traffic, "address" = address);
             }
+
             let service = Service { security, ..service };
             self.standby.hand_over(&listener, &self.client_server, &service);
             self.client_server.listen(listener, service);
@@ -397,6 +433,7 @@ impl Life {
         let Life {
             engine, stop, stop_clients, client_server, peer_server, threads, features, failure, ..
         } = self;
+
         for monitor in ["cluster", "storage"] {
             log::info!(format!("server has stopped; stopping {monitor} version's monitor"));
         }
@@ -404,14 +441,19 @@ impl Life {
         for url in peers {
             log::info!("stopping serving peer traffic", "address" = url.host.as_str());
         }
+
         stop.send_replace(true);
         stop_clients.send_replace(true);
-        let mut threads = Some(threads);
-        if let Some(threads) = threads.take_if(|_| failure.is_set()) {
+
+        let mut running_threads = Some(threads);
+        if failure.is_set()
+            && let Some(threads) = running_threads.take()
+        {
             // The others must elect a leader now, and no request can complete.
             threads.stop(&engine);
             engine.waiters().close();
         }
+
         // Running requests may still complete while the listeners are closed.
         client_server.join();
         features.iter().for_each(|feature| feature.stop());
@@ -421,7 +463,10 @@ impl Life {
         for url in peers {
             log::info!("stopped serving peer traffic", "address" = url.host.as_str());
         }
-        threads.into_iter().for_each(|threads| threads.stop(&engine));
+
+        if let Some(threads) = running_threads {
+            threads.stop(&engine);
+        }
         engine.background().stop();
         if !failure.is_set() {
             features.iter().for_each(|feature| feature.finish());

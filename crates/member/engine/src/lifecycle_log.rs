@@ -23,6 +23,7 @@ pub fn starting(config: &Config, was_initialized: bool) {
     };
     let retention = retention(config);
     let registry = &config.discovery;
+
     log::info!(
         "starting an etcd server",
         "etcd-version" = crate::announced_version(config),
@@ -91,6 +92,7 @@ pub fn starting(config: &Config, was_initialized: bool) {
         "max-learners" = config.max_learners,
         "v2-deprecation" = "write-only"
     );
+
     if config.max_request_bytes > RECOMMENDED_REQUEST_BYTES {
         log::warning!(
             "exceeded recommended request limit",
@@ -128,8 +130,10 @@ pub fn ready(start: &StartTimes) {
 
 /// Logs the state that was restored from disk.
 pub fn booted(config: &Config, booted: &OpenedMember) {
-    let (member, cluster) = (hex(booted.member_id), hex(booted.cluster_id));
+    let member = hex(booted.member_id);
+    let cluster = hex(booted.cluster_id);
     let store = booted.store.reader();
+
     log::info!(
         "opened backend db",
         "path" = log::Value::text(config.db_path().display()),
@@ -145,6 +149,7 @@ pub fn booted(config: &Config, booted: &OpenedMember) {
         );
     }
     log::info!("restore consistentIndex", "index" = store.applied_index());
+
     if booted.was_initialized {
         log::info!(
             "restarting local member",
@@ -159,11 +164,13 @@ pub fn booted(config: &Config, booted: &OpenedMember) {
             "cluster-id" = cluster.clone()
         );
     }
+
     for part in ["bootstrapping cluster", "bootstrapping storage", "bootstrapping raft"] {
         log::info!(part);
     }
     log::info!("bootstrap successfully");
     auth(config);
+
     if store.compact_revision() >= 0 {
         log::info!(
             "restored last compact revision",
@@ -173,6 +180,7 @@ pub fn booted(config: &Config, booted: &OpenedMember) {
     }
     log::info!("kvstore restored", "current-rev" = store.revision());
     quota(config, store.quota().configured_bytes);
+
     let members = store.members();
     for known in members.list.values() {
         log::info!(
@@ -184,6 +192,7 @@ pub fn booted(config: &Config, booted: &OpenedMember) {
             "recovered-remote-peer-is-learner" = known.is_learner
         );
     }
+
     let version = crate::announced_version(config);
     match members.cluster_version {
         Some(agreed) => {
@@ -225,10 +234,12 @@ fn quota(config: &Config, bytes: Option<u64>) {
                     "quota-maximum-size" = golang::size(QUOTA_BYTES_RECOMMENDED)
                 );
             }
-            let (text, size) = match config.quota_backend_bytes {
-                0 => ("enabled backend quota with default value", golang::size(bytes)),
-                _ => ("enabled backend quota", golang::size(bytes)),
+
+            let text = match config.quota_backend_bytes {
+                0 => "enabled backend quota with default value",
+                _ => "enabled backend quota",
             };
+            let size = golang::size(bytes);
             log::info!(text, "quota-name" = name, "quota-size-bytes" = bytes, "quota-size" = size);
         }
     }

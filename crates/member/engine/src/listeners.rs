@@ -73,10 +73,12 @@ impl Listeners {
             // As in etcd, a connection is closed if the other member does not acknowledge data within this time.
             bound.listener.set_user_timeout(config.raft_write_timeout)?;
         }
+
         log::info!(
             "configuring client listeners",
             "listen-client-urls" = log::Value::list(&config.listen_client_urls)
         );
+
         warn_of_plain_clients(config);
         let bind = |urls: &[Url], role| {
             bind_all(urls, config.socket_reuse_port, acceptor(config, urls, role)?.as_ref(), role)
@@ -114,6 +116,7 @@ pub fn check(config: &Config) -> Result<(), StartError> {
         acceptor(config, &config.listen_client_http_urls, Role::Client)?;
         acceptor(config, &config.listen_metrics_urls, Role::Metrics)?;
     }
+
     for side in Side::BOTH.into_iter().filter(|side| config.listens_with_tls(*side)) {
         let path = &config.tls_files(side).crl_file;
         tls::check_revocation_list(path).map_err(|error| {
@@ -182,6 +185,7 @@ fn peer_acceptor(config: &Config) -> Result<Option<Arc<Acceptor>>, StartError> {
             "cipher-suites" = &config.cipher_suites
         );
     }
+
     for url in config.listen_peer_urls.iter().filter(|url| url.scheme == Scheme::Http) {
         if !files.is_empty() {
             log::warning!(
@@ -196,12 +200,16 @@ fn peer_acceptor(config: &Config) -> Result<Option<Arc<Acceptor>>, StartError> {
             );
         }
     }
+
     // Peers do not use TLS on Unix sockets, even with the scheme `unixs`.
     let https_url = config.listen_peer_urls.iter().find(|url| url.scheme == Scheme::Https);
-    if let Some(url) = https_url.filter(|_| files.is_empty()) {
+    if let Some(url) = https_url
+        && files.is_empty()
+    {
         let text = format!("cannot listen on TLS for {}: KeyFile and CertFile are not presented", url.host);
         return Err(tls::Error::of(tls::ErrorKind::IncompletePair, text).into());
     }
+
     let acceptor = https_url.map(|_| Acceptor::new(files, &config.tls_protocols(), Role::Peer));
     let acceptor = acceptor.transpose()?.map(Arc::new);
     warn_of_clients_as_peers(config);
@@ -214,6 +222,7 @@ fn warn_of_clients_as_peers(config: &Config) {
     if !config.client_tls.requires_client_certificate() {
         return;
     }
+
     let (reason, advice) = if listens_with(Scheme::Http) {
         ("the peer port has no TLS", "use https for peers, with a separate CA in --peer-trusted-ca-file")
     } else if !listens_with(Scheme::Https) {
@@ -277,6 +286,7 @@ fn bind_all(
             };
             continue;
         }
+
         let security = acceptor.map_or(Security::Plain, |acceptor| Security::Tls(acceptor.clone(), role));
         bound.push((url, BoundListener { listener: Listener::bind(url, reuse_port)?, security }));
     }
@@ -303,16 +313,15 @@ pub fn describe_tls(files: &tls::Files) -> String {
 /// # Errors
 /// A certificate cannot be generated.
 pub fn generate_certificates(config: &mut Config) -> Result<(), StartError> {
-    let (dir, years) = (Path::new(&config.data_dir).join("fixtures"), config.self_signed_cert_validity_years);
+    let dir = Path::new(&config.data_dir).join("fixtures");
+    let years = config.self_signed_cert_validity_years;
     if config.peer_auto_tls {
         let hosts = config.listen_peer_urls.clone();
-        let is_generated = generate(&mut config.peer_tls, &dir, "peer", &hosts, years)?;
-        config.peer_auto_tls = is_generated;
+        config.peer_auto_tls = generate(&mut config.peer_tls, &dir, "peer", &hosts, years)?;
     }
     if config.client_auto_tls {
         let hosts = client_urls(config);
-        let is_generated = generate(&mut config.client_tls, &dir, "client", &hosts, years)?;
-        config.client_auto_tls = is_generated;
+        config.client_auto_tls = generate(&mut config.client_tls, &dir, "client", &hosts, years)?;
     }
     Ok(())
 }
@@ -334,6 +343,7 @@ fn generate(
         log::warning!(format!("ignoring {side} auto TLS since certs given"));
         return Ok(false);
     }
+
     *files = certificate(&dir.join(side), urls, years).map_err(|error| {
         log::warning!("cannot generate cert", "error" = error.to_string());
         SelfSignedError { side, error }
@@ -348,6 +358,7 @@ fn generate(
 pub fn certificate(dir: &Path, urls: &[Url], years: u64) -> Result<tls::Files, tls::Error> {
     let hosts: Vec<String> = urls.iter().map(|url| url.host_name().to_owned()).collect();
     let generated = tls::generate_self_signed(dir, &hosts, u32::try_from(years).unwrap_or(u32::MAX))?;
+
     if let Some(expiry) = generated.new_cert_expiry {
         log::warning!(
             "automatically generate certificates",

@@ -39,7 +39,7 @@ pub const OPENING: &str = "this member is opening its data directory, or looking
 /// Why the member does not serve.
 struct Reason {
     text: String,
-    /// Whether it is empty, and would bootstrap a cluster as soon as the others do.
+    /// Whether the member has no data, and would bootstrap a cluster as soon as the others do.
     awaits_bootstrap: bool,
 }
 
@@ -51,7 +51,7 @@ pub struct Standby {
     stop: watch::Sender<bool>,
     server: Option<Server>,
     pub(crate) refusals: Arc<Refusals>,
-    /// The listeners that it has bound for itself.
+    /// The listeners that the standby has bound for itself.
     own_listeners: Option<Listeners>,
 }
 
@@ -89,6 +89,7 @@ impl Standby {
             pending.push((listener.address(), sender));
             tasks.push(interim.run(real));
         }
+
         let done = stop.clone();
         server.runtime().spawn(async move {
             // Without listeners, the server is there for peers alone.
@@ -96,6 +97,7 @@ impl Standby {
                 done.send_replace(true);
             }
         });
+
         Ok(Standby {
             reason,
             pending: Mutex::new(pending),
@@ -171,6 +173,7 @@ fn service(reason: &Arc<Mutex<Reason>>, security: Security) -> Service {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         Box::pin(ready(response))
     });
+
     let shared = reason.clone();
     let http2: StreamHandler = Arc::new(move |head, _, _| {
         let uri = http::Uri::try_from(head.path.as_ref()).unwrap_or_default();
@@ -180,6 +183,7 @@ fn service(reason: &Arc<Mutex<Reason>>, security: Security) -> Service {
         let response = response.map(|body| if head.method == Method::HEAD { Body::Empty } else { body });
         Box::pin(ready(StreamResponse::Http(Box::new(response))))
     });
+
     Service { http1, http2: Some(http2), http2_requires_tls: true, security }
 }
 

@@ -63,8 +63,10 @@ pub struct Stats {
     /// By index in [`OPERATIONS`].
     apply_durations: [DurationHistograms; OPERATIONS.len()],
     request_durations: [DurationHistograms; OPERATIONS.len()],
-    /// The histograms of ranges in `etcd_server_range_duration_seconds` and in `etcd_server_request_duration_seconds`.
-    range_durations: [DurationHistograms; 2],
+    /// The histograms of ranges in `etcd_server_range_duration_seconds`.
+    range_durations: DurationHistograms,
+    /// The histograms of ranges in `etcd_server_request_duration_seconds`.
+    range_request_durations: DurationHistograms,
     read_only_txn_durations: DurationHistograms,
     /// The last slow requests, oldest first.
     slow_requests: Mutex<VecDeque<SlowRequest>>,
@@ -97,12 +99,16 @@ impl Stats {
             calls: std::array::from_fn(|_| OnceLock::new()),
             apply_durations: Default::default(),
             request_durations: Default::default(),
-            range_durations: Default::default(),
+            range_durations: DurationHistograms::default(),
+            range_request_durations: DurationHistograms::default(),
             read_only_txn_durations: DurationHistograms::default(),
             slow_requests: Mutex::default(),
         };
-        let listed = Method::ALL.into_iter().filter(|method| metrics::is_listed_at_start(*method));
-        listed.for_each(|method| _ = stats.rpc(method));
+
+        // These metrics are listed before their first use.
+        for method in Method::ALL.into_iter().filter(|method| metrics::is_listed_at_start(*method)) {
+            stats.rpc(method);
+        }
         for success in ["true", "false"] {
             stats.metrics.etcd_server_range_duration_seconds.with(&[success]);
         }
@@ -133,10 +139,10 @@ impl Stats {
     /// Records the duration of a range request.
     pub fn observe_range(&self, start: Instant, success: bool) {
         let took = start.elapsed();
-        self.range_durations[0].observe(success, took, |success| {
+        self.range_durations.observe(success, took, |success| {
             self.metrics.etcd_server_range_duration_seconds.with(&[success])
         });
-        self.range_durations[1].observe(success, took, |success| {
+        self.range_request_durations.observe(success, took, |success| {
             self.metrics.etcd_server_request_duration_seconds.with(&[success, "Range"])
         });
     }
@@ -247,6 +253,7 @@ impl Stats {
         self.metrics.etcd_mvcc_delete_total.add(deletes);
         self.count_reads(outcome.reads.checks);
         self.count_operations(outcome.reads.operations, puts + deletes);
+
         let Some(batch) = &outcome.events else { return };
         let keys = &self.metrics.etcd_debugging_mvcc_keys_total;
         let mut deleted = batch.len();
@@ -327,15 +334,15 @@ impl CommitTimes<'_> {
     pub fn observe_phase(&mut self, phase: backend::Phase) {
         let began = std::mem::replace(&mut self.phase, Instant::now());
         let took = self.phase - began;
-        match phase {
+        let histogram = match phase {
             backend::Phase::Change => return,
             backend::Phase::Rebalance => {
                 &self.metrics.etcd_debugging_disk_backend_commit_rebalance_duration_seconds
             }
             backend::Phase::Spill => &self.metrics.etcd_debugging_disk_backend_commit_spill_duration_seconds,
             backend::Phase::Write => &self.metrics.etcd_debugging_disk_backend_commit_write_duration_seconds,
-        }
-        .observe_time(took);
+        };
+        histogram.observe_time(took);
     }
 
     /// Records and returns the duration of the whole commit.
@@ -354,7 +361,9 @@ fn writes(outcome: &store::Outcome) -> (u64, u64) {
         Ok(store::Response::Put(_)) => (1, 0),
         Ok(store::Response::DeleteRange(_)) => (0, 1),
         Ok(store::Response::Txn(txn)) => {
-            let (mut puts, mut deletes, mut txns) = (0, 0, Vec::new());
+            let mut puts = 0;
+            let mut deletes = 0;
+            let mut txns = Vec::new();
             let mut outermost = Some(txn);
             while let Some(txn) = outermost.take().or_else(|| txns.pop()) {
                 for response in txn.responses.iter().filter_map(|op| op.response.as_ref()) {

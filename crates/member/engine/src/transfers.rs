@@ -67,6 +67,7 @@ impl Transfers {
             let (slowest, _) = slow.min_by_key(|(_, progress)| progress.bytes_per_second())?;
             open.swap_remove(slowest).evicted.notify_one();
         }
+
         let progress = Arc::new(Progress {
             sender,
             begun: Instant::now(),

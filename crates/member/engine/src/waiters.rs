@@ -40,9 +40,9 @@ thread_local! {
     static LOOP: Cell<usize> = const { Cell::new(0) };
 }
 
-/// Registers the current thread as event loop number `at`.
-pub fn enter_event_loop(at: usize) {
-    LOOP.set(at);
+/// Registers the current thread as the event loop with this number.
+pub fn enter_event_loop(event_loop: usize) {
+    LOOP.set(event_loop);
 }
 
 /// A request that waits for its result.
@@ -124,6 +124,7 @@ impl Waiters {
             self.in_flight.fetch_sub(1, Ordering::Relaxed);
             return None;
         }
+
         let event_loop = LOOP.get().min(self.queues.len() - 1);
         let mut waiter = Waiter { id: 0, event_loop, since: Instant::now(), state: Mutex::default() };
         let waiter = loop {
@@ -133,6 +134,7 @@ impl Waiters {
                 break slot.insert(Arc::new(waiter)).clone();
             }
         };
+
         // `close` either finds this request in the ring, or `closed` is already set here.
         if self.closed.load(Ordering::SeqCst) && self.remove(waiter.id).is_some() {
             waiter.complete(RequestResult::Stopped);
@@ -173,13 +175,13 @@ impl Waiters {
         Batch { table: self, results }
     }
 
-    /// Passes results to the tasks of event loop `at`. Never returns.
-    pub async fn deliver(self: Arc<Waiters>, at: usize) {
+    /// Passes results to the tasks of an event loop. Never returns.
+    pub async fn deliver(self: Arc<Waiters>, event_loop: usize) {
         let mut taken = Vec::new();
         loop {
-            std::mem::swap(&mut *self.queues[at].results.lock(), &mut taken);
+            std::mem::swap(&mut *self.queues[event_loop].results.lock(), &mut taken);
             if taken.is_empty() {
-                self.queues[at].arrived.notified().await;
+                self.queues[event_loop].arrived.notified().await;
                 continue;
             }
             for (waiter, result) in taken.drain(..) {
@@ -203,6 +205,7 @@ impl Waiters {
             if now.duration_since(oldest) < timeout {
                 continue;
             }
+
             oldest = now;
             let is_timed_out = |waiter: &Waiter| {
                 let is_timed_out = now.duration_since(waiter.since) >= timeout;
@@ -338,18 +341,24 @@ pub struct RequestIds {
 }
 
 impl RequestIds {
+    /// Number of bits of the counter.
+    const COUNTER_BITS: u32 = 48;
+    /// Number of the counter's highest bits that are initialized with the time.
+    const TIME_BITS: u32 = 40;
+
     /// Creates the generator of the member `member_id`, started at the time `unix_ms`.
     pub fn new(member_id: u64, unix_ms: u64) -> RequestIds {
+        let time = unix_ms & ((1_u64 << Self::TIME_BITS) - 1);
         RequestIds {
-            prefix: (member_id & 0xffff) << 48,
-            counter: AtomicU64::new((unix_ms & ((1 << 40) - 1)) << 8),
+            prefix: (member_id & 0xffff) << Self::COUNTER_BITS,
+            counter: AtomicU64::new(time << (Self::COUNTER_BITS - Self::TIME_BITS)),
         }
     }
 
     /// Returns the next id.
     pub fn next(&self) -> u64 {
         let count = self.counter.fetch_add(1, Ordering::Relaxed).wrapping_add(1);
-        self.prefix | (count & ((1 << 48) - 1))
+        self.prefix | (count & ((1_u64 << Self::COUNTER_BITS) - 1))
     }
 }
 

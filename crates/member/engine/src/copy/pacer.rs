@@ -47,7 +47,10 @@ impl<'a> Pacer<'a> {
         if self.start.at.elapsed() < Pace::INTERVAL {
             return;
         }
-        let (start, end) = (&self.start, Counters::read(self.stats));
+
+        let start = &self.start;
+        let end = Counters::read(self.stats);
+
         let commits = u32::try_from(end.commits - start.commits).unwrap_or(u32::MAX);
         self.pace.adjust(PaceSample {
             elapsed: end.at - start.at,

@@ -43,6 +43,9 @@ const SNAPSHOT_HELD: Duration = Duration::from_secs(30);
 /// The entries that a follower misses are kept for this time: ten minutes for a reboot, and some for the start.
 const ABSENT_HELD: Duration = Duration::from_secs(15 * 60);
 
+/// Interval between the checkpoints of the remaining time of leases.
+const LEASE_CHECKPOINT_MS: u64 = 300_000;
+
 /// Default commit intervals for which a small write buffer stays open: five seconds.
 const QUIET_INTERVALS: u32 = 50;
 
@@ -127,37 +130,45 @@ impl Threads {
 }
 
 /// Creates the handle that request handlers and tasks share, and starts the threads of the stages.
-pub fn assemble(parts: Parts, restored: OpenedMember) -> Result<(Arc<Engine>, Threads), LaunchError> {
-    let OpenedMember { member_id, cluster_id, wal: log_file, store, initial_ticks, .. } = restored;
-    let (applied, snapshot_index) = (restored.restored.applied, restored.restored.snapshot_index);
+pub fn assemble(parts: Parts, member: OpenedMember) -> Result<(Arc<Engine>, Threads), LaunchError> {
+    let OpenedMember { member_id, cluster_id, wal: log_file, store, initial_ticks, .. } = member;
+    let applied = member.restored.applied;
+    let snapshot_index = member.restored.snapshot_index;
+
     let mut files = snapshot_files(&parts, snapshot_index);
     files.store = Some(store.reader());
     let older_entries = match store.members().list.len() {
         1 => Vec::new(),
-        _ => files.survey((snapshot_index, restored.restored.snapshot_term), store.reader().size_bytes()),
+        _ => files.survey((snapshot_index, member.restored.snapshot_term), store.reader().size_bytes()),
     };
+
     let log_status = parts.database.data_status().log_status;
     let config =
         node::Config { loss: log_status.loss, ..node_config(&parts.config, member_id, snapshot_index) };
-    let mut node = Node::new(config, restored.restored)
+    let mut node = Node::new(config, member.restored)
         .map_err(|error| LaunchError::Data(replica::DataDirError::DamagedLog(error.to_string())))?;
     node.restore_spilled(&older_entries);
-    let ((raft, raft_jobs), (wal, wal_jobs), (snap, snap_jobs)) = (mailbox(), mailbox(), mailbox());
-    let ((apply, apply_jobs), (commit, commit_jobs)) = (mailbox(), mailbox());
+
+    let (raft, raft_jobs) = mailbox();
+    let (wal, wal_jobs) = mailbox();
+    let (snap, snap_jobs) = mailbox();
+    let (apply, apply_jobs) = mailbox();
+    let (commit, commit_jobs) = mailbox();
     let mut threads = Threads { handles: HashMap::new(), raft, wal, snap, apply, commit };
 
     let consensus = Consensus::new(node, log_status);
     let synced = consensus.synced().clone();
     let ids = Ids { member: member_id, cluster: cluster_id };
     let engine = Arc::new(new_engine(&parts, ids, &store, applied, &consensus, &mut threads)?);
-    for remote in restored.remotes.iter().filter(|remote| remote.id != member_id) {
+
+    for remote in member.remotes.iter().filter(|remote| remote.id != member_id) {
         engine.peers.add_remote(MemberId(remote.id), &remote.peer_urls);
     }
-    if restored.is_removed {
+    if member.is_removed {
         parts.removed.notify_one();
     }
     engine.publish_status();
-    if restored.needs_snapshot {
+    if member.needs_snapshot {
         let _ = threads.raft.push(jobs::Raft::Input(Input::ForceSnapshot));
     }
 
@@ -188,20 +199,29 @@ pub fn assemble(parts: Parts, restored: OpenedMember) -> Result<(Arc<Engine>, Th
     };
 
     let to_apply = threads.apply.clone();
-    let (stats, failure) = (parts.stats.clone(), parts.failure.clone());
+    let stats = parts.stats.clone();
+    let failure = parts.failure.clone();
     let run_commit = move || commit::run(committer, &synced, commit_jobs, to_apply, &stats, &failure);
-    let (to_wal, stats, failure) = (threads.wal.clone(), parts.stats.clone(), parts.failure.clone());
+
+    let to_wal = threads.wal.clone();
+    let stats = parts.stats.clone();
+    let failure = parts.failure.clone();
     let to_raft = threads.raft.clone();
     let gate = snap::WriteGate::new(engine.leadership.clone(), parts.config.tick());
     let run_snap = move || snap::run(files, gate, snap_jobs, to_wal, &to_raft, &stats, &failure);
-    let (handle, to_raft) = (engine.raft.clone(), engine.raft.clone());
+
+    let to_raft = engine.raft.clone();
     let run_wal = move || wal::run(log, |input| to_raft.step(vec![input]), wal_jobs);
+
+    let handle = engine.raft.clone();
+    let run_raft = move || raft::run(&handle, consensus, raft_jobs);
+
     let stages: [StageThread; 5] = [
         (Stage::Committer, "commit", Box::new(run_commit)),
         (Stage::SnapshotFiles, "snap", Box::new(run_snap)),
         (Stage::LogWriter, "wal", Box::new(run_wal)),
         (Stage::Applier, "apply", Box::new(move || apply::run(apply, apply_jobs))),
-        (Stage::Consensus, "raft", Box::new(move || raft::run(&handle, consensus, raft_jobs))),
+        (Stage::Consensus, "raft", Box::new(run_raft)),
     ];
     let threads = threads.start(stages, &engine, &parts.failure)?;
     engine.measure_volumes();
@@ -217,17 +237,22 @@ fn new_engine(
     consensus: &Consensus,
     threads: &mut Threads,
 ) -> std::io::Result<Engine> {
-    let (config, stats, reader) = (parts.config.clone(), parts.stats.clone(), store.reader());
-    let (budgets, loops) = (Budgets::new(&config), config.event_loops as usize);
+    let config = parts.config.clone();
+    let stats = parts.stats.clone();
+    let reader = store.reader();
+    let budgets = Budgets::new(&config);
+    let loops = config.event_loops as usize;
     stats.metrics.etcd_debugging_mvcc_keys_total.set_int(apply::key_count(&reader));
+
     let background = Arc::new(Background::new()?);
     let (hub, watch_thread) =
         Hub::start(reader.clone(), loops, budgets.outboxes, stats.clone(), &parts.failure)?;
     threads.handles.insert(Stage::Watch, watch_thread);
+
     let raft = Arc::new(raft::RaftHandle::new(threads.raft.clone(), parts.failure.clone()));
     let clock = ClockOptions {
         retry_ms: u64::try_from(config.request_timeout().as_millis()).unwrap_or(u64::MAX),
-        checkpoint_ms: config.features.lease_checkpoint.then_some(300_000),
+        checkpoint_ms: config.features.lease_checkpoint.then_some(LEASE_CHECKPOINT_MS),
     };
     let leadership = Arc::new(Leadership::new());
     Ok(Engine {
@@ -277,10 +302,13 @@ fn peer_dependencies(
     store: &StoreReader,
     leadership: &Arc<Leadership>,
 ) -> Dependencies {
-    let (config, removed) = (&parts.config, parts.removed.clone());
-    // A rescue records no origin either, because the members that it has removed must get through to hear of that.
+    let config = &parts.config;
+    let removed = parts.removed.clone();
+    // Disaster recovery records no origin either. It is not marked as a restore, because the members that it has removed
+    // must be able to connect in order to learn of their removal.
     let is_restored = consensus.node().raft().is_just_restored() && store.members().removed.is_empty();
     let unrecorded = is_restored.then(|| ::wal::origin::UNRECORDED.into());
+
     Dependencies {
         identity: Identity {
             id: MemberId(ids.member),
@@ -319,11 +347,13 @@ fn new_apply(
     store: Store,
     applied: Index,
 ) -> apply::Apply {
-    let (config, removed) = (&parts.config, parts.removed.clone());
+    let config = &parts.config;
+    let removed = parts.removed.clone();
     let is_tuned = !config.backend_batch_interval.is_zero() || config.backend_batch_limit > 0;
     let intervals = if is_tuned { 1 } else { QUIET_INTERVALS };
     let limits =
         BufferLimits { intervals, ops: config.commit_ops_max(), bytes: Budgets::new(config).write_buffer };
+
     apply::Apply {
         member_id: engine.id,
         cluster_id: engine.cluster_id,
@@ -389,6 +419,7 @@ fn node_config(config: &Config, id: u64, snapshot_index: Index) -> node::Config 
         u64::try_from(time.as_nanos().div_ceil(config.tick().as_nanos().max(1))).unwrap_or(u64::MAX)
     };
     let budgets = Budgets::new(config);
+
     node::Config {
         election_ticks: config.election_ticks(),
         pre_vote: config.pre_vote,

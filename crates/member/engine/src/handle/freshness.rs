@@ -55,6 +55,7 @@ impl Engine {
         if self.leadership.allows_local_reads(self.applied.index()) {
             return Ok(Some(Confirmation::Applied));
         }
+
         let asked = self.while_leading(async {
             let Some(pending) = self.waiters.register(&self.ids) else { return Ok(None) };
             self.push(Input::ConfirmLeader { id: pending.id() })?;

@@ -21,12 +21,14 @@ use crate::waiters::{PendingRequest, RequestResult};
 
 /// With more waiting requests than this, the raft thread collects proposals into batches.
 const UNBATCHED_MAX: usize = 4;
-/// After a longer sync, no event loop waits for the next. Waking two threads then adds about a hundredth.
+/// If the last WAL sync took longer, no event loop waits for the next one. Waking two threads then adds only about 1 %.
 const BLOCKING_SYNC_MAX: Duration = Duration::from_millis(5);
 /// Time for the node to confirm that a proposal still waits in its queue.
 const WITHDRAW_TIMEOUT: Duration = Duration::from_millis(200);
 /// Requests of at least this size count towards [`Engine::proposed_kib`].
 const LARGE_PROPOSAL_BYTES: usize = 16 * 1024;
+/// Number of the field `header` in `InternalRaftRequest`.
+const HEADER_FIELD: u32 = 100;
 
 /// Reserves the size of a proposal in `budget` until the returned permit is dropped. Small proposals need no permit.
 #[inline]
@@ -104,6 +106,7 @@ impl Engine {
         let pending =
             self.waiters.register(&self.ids).ok_or_else(|| self.stats.overloaded(limits::ACTIVE_REQUESTS))?;
         let observe = |success| self.stats.observe_request(field as u32, pending.since().elapsed(), success);
+
         let id = pending.id();
         let data = encode_request(id, auth_info, field, request);
         if data.len() as u64 > self.config.max_request_bytes {
@@ -112,6 +115,7 @@ impl Engine {
         }
         let _permit = reserve(&self.proposed_kib, data.len())
             .map_err(|_| self.stats.overloaded(limits::QUEUED_WRITES))?;
+
         let proposal = Proposal { id, data };
         span.add_event("Send raft proposal");
         let input = match precondition {
@@ -119,6 +123,7 @@ impl Engine {
             None => Input::Propose(proposal),
         };
         self.step_or_push(input.clone())?;
+
         let result = self.wait_for(&pending, &input).await;
         observe(matches!(result, Ok(RequestResult::Applied(_))));
         match result? {
@@ -141,7 +146,8 @@ impl Engine {
     /// Proposes a new member, and returns the members after it.
     pub async fn propose_member(&self, member: store::Member) -> Result<Vec<store::Member>, Status> {
         use ::raft::ConfChangeKind::{AddLearnerNode, AddNode};
-        let (kind, id) = (if member.is_learner { AddLearnerNode } else { AddNode }, member.id);
+        let kind = if member.is_learner { AddLearnerNode } else { AddNode };
+        let id = member.id;
         self.propose_conf_change(kind, id, store::ConfChangeContext { member, is_promote: false }.to_json())
             .await
     }
@@ -162,10 +168,12 @@ impl Engine {
     ) -> Result<Vec<store::Member>, Status> {
         let pending =
             self.waiters.register(&self.ids).ok_or_else(|| self.stats.overloaded(limits::ACTIVE_REQUESTS))?;
+
         let id = pending.id();
         let change =
             ::raft::ConfChange { id, kind, node_id: ::raft::MemberId(node), context: context.into() };
         let input = Input::ProposeConfChange { id, change };
+
         self.push(input.clone())?;
         match self.wait_for(&pending, &input).await? {
             RequestResult::Applied(ApplyResponse::ConfChange(result)) => {
@@ -203,6 +211,7 @@ impl Engine {
                 result => break result,
             }
         };
+
         guard.has_ended = !matches!(result, RequestResult::TimedOut);
         match result {
             RequestResult::TimedOut => {
@@ -214,14 +223,13 @@ impl Engine {
         }
     }
 
-    /// Asks the node whether a proposal that has timed out has ever left this member. Only if not, its error may be
-    /// DeadlineExceeded, after which Go's client repeats even a write.
+    /// Asks the node whether a proposal that has timed out has ever left this member. The error may be DeadlineExceeded
+    /// only if it has not, because Go's client retries even a write after that code.
     async fn withdraw(&self, pending: &PendingRequest<'_>) -> RequestResult {
-        let mut result = None;
-        if pending.renew() && self.push(Input::Cancel { id: pending.id() }).is_ok() {
-            result = tokio::time::timeout(WITHDRAW_TIMEOUT, pending.wait()).await.ok();
+        if !pending.renew() || self.push(Input::Cancel { id: pending.id() }).is_err() {
+            return RequestResult::TimedOut;
         }
-        result.unwrap_or(RequestResult::TimedOut)
+        tokio::time::timeout(WITHDRAW_TIMEOUT, pending.wait()).await.unwrap_or(RequestResult::TimedOut)
     }
 
     /// Returns the error for a proposal that was made at `start` and has timed out. The error depends on whether a leader
@@ -238,8 +246,8 @@ impl Engine {
 
     #[inline]
     fn check_apply_gap(&self, field: Field) -> Result<(), Status> {
-        let priority = field == Field::LeaseRevoke && self.config.features.priority_request;
-        let limit = if priority { 2 * self.unapplied_max } else { self.unapplied_max };
+        let has_priority = field == Field::LeaseRevoke && self.config.features.priority_request;
+        let limit = if has_priority { 2 * self.unapplied_max } else { self.unapplied_max };
         if self.leadership.commit_index() > self.applied.index() + limit {
             return Err(self.stats.overloaded(limits::UNAPPLIED_ENTRIES));
         }
@@ -255,10 +263,9 @@ impl Engine {
         if !may_block && self.waiters.in_flight() > UNBATCHED_MAX {
             return self.push(proposal);
         }
-        self.raft
-            .step_on_caller(vec![proposal], may_block)
-            .into_iter()
-            .try_for_each(|proposal| self.push(proposal))
+
+        let left_over = self.raft.step_on_caller(vec![proposal], may_block);
+        left_over.into_iter().try_for_each(|proposal| self.push(proposal))
     }
 }
 
@@ -306,25 +313,29 @@ fn proposal_failed(stats: &Stats, reason: ProposalError) -> Status {
 fn encode_request(id: u64, auth_info: &AuthInfo, field: Field, request: &dyn Request) -> Bytes {
     let header =
         pb::RequestHeader { id, username: auth_info.user.clone(), auth_revision: auth_info.revision };
-    let (header_len, request_len) = (header.encoded_len(), request.len_bytes());
+    let header_len = header.encoded_len();
+    let request_len = request.len_bytes();
     let framed_len = |number, len: usize| key_len(number) + encoded_len_varint(len as u64) + len;
     // The exact capacity lets the vector become `Bytes` without a copy.
-    let len = framed_len(field as u32, request_len) + framed_len(100, header_len);
+    let len = framed_len(field as u32, request_len) + framed_len(HEADER_FIELD, header_len);
     let mut out = Vec::with_capacity(len);
+
     let put_request = |out: &mut Vec<u8>| {
         encode_key(field as u32, WireType::LengthDelimited, out);
         encode_varint(request_len as u64, out);
         request.append_to(out);
     };
-    if (field as u32) < 100 {
+    // The fields are written in the order of their numbers.
+    if (field as u32) < HEADER_FIELD {
         put_request(&mut out);
     }
-    encode_key(100, WireType::LengthDelimited, &mut out);
+    encode_key(HEADER_FIELD, WireType::LengthDelimited, &mut out);
     encode_varint(header_len as u64, &mut out);
     header.encode_raw(&mut out);
-    if (field as u32) > 100 {
+    if (field as u32) > HEADER_FIELD {
         put_request(&mut out);
     }
+
     out.into()
 }
 

@@ -19,6 +19,8 @@ const BUSY_READS: usize = 4;
 const GATHER_TIME: Duration = Duration::from_millis(1);
 /// Limit on the rounds in progress.
 const ROUNDS_MAX: usize = 256;
+/// Pause before a refused read index request is repeated.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 type Waiter = oneshot::Sender<Result<(), Status>>;
 
@@ -42,8 +44,11 @@ impl ReadRounds {
 
     /// Runs rounds whenever reads wait. Never returns, so that reads are also served while listeners are being closed.
     pub async fn run(engine: Arc<Engine>) {
-        let (mut rounds, mut in_progress, mut has_waiting) = (FuturesUnordered::new(), 0, false);
+        let mut rounds = FuturesUnordered::new();
+        let mut in_progress = 0;
+        let mut has_waiting = false;
         let mut gathered = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
+
         loop {
             let may_start = has_waiting && rounds.len() < ROUNDS_MAX;
             tokio::select! {
@@ -71,6 +76,7 @@ impl ReadRounds {
             result = ReadRounds::complete(engine, &round) => result,
             () = engine.wait_falls_sick() => Err(status::SICK),
         };
+
         let count = round.read_count();
         for read in round.into_reads() {
             // The caller may no longer be waiting.
@@ -84,6 +90,7 @@ impl ReadRounds {
         let deadline = Instant::now() + engine.request_timeout;
         let mut changes = engine.leadership.subscribe();
         let reporter = engine.reads.reporter.try_lock();
+
         while Instant::now() < deadline {
             let pending = engine
                 .waiters
@@ -92,6 +99,7 @@ impl ReadRounds {
             for input in engine.raft.step_on_caller(vec![Input::ReadIndex { id: pending.id() }], false) {
                 engine.push(input)?;
             }
+
             tokio::select! {
                 result = pending.wait() => match result {
                     RequestResult::ReadAt(index) => {
@@ -102,7 +110,7 @@ impl ReadRounds {
                     RequestResult::Refused(ProposalError::Stopped) | RequestResult::Stopped => {
                         return Err(status::STOPPED);
                     }
-                    _ => tokio::time::sleep(Duration::from_millis(20)).await,
+                    _ => tokio::time::sleep(RETRY_PAUSE).await,
                 },
                 // The node itself retries an unanswered read index request, so this task waits until the deadline.
                 () = log_slow_read_index(reporter.is_ok().then(|| pending.id()), deadline) => break,
@@ -112,6 +120,7 @@ impl ReadRounds {
                 }
             }
         }
+
         if reporter.is_ok() {
             logging::warning!(
                 "timed out waiting for read index response (local node might have slow network)",
@@ -139,8 +148,8 @@ async fn log_slow_read_index(id: Option<u64>, deadline: Instant) {
     tokio::time::sleep_until(deadline.into()).await;
 }
 
-/// Waits until the reads of a round must fail because the leader has changed. The node asks the successor, so they
-/// get the time of an election.
+/// Waits until the reads of a round must fail because the leader has changed. The node repeats the request with the new
+/// leader, so the reads get the time of an election first.
 async fn leader_lost<T>(engine: &Engine, changes: &mut watch::Receiver<SoftState>, round: &ReadRound<T>) {
     // The member owns the sender, so the wait cannot fail.
     let _ = changes.wait_for(|soft| round.has_lost_leader(soft.leader)).await;

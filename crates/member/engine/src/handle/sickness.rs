@@ -1,5 +1,5 @@
-//! Decides which waiting requests fail when this member falls sick. Only those do whose client repeats them elsewhere.
-//! All others keep waiting, as in Go etcd.
+//! Decides which waiting requests fail when this member falls sick. A request fails only if its client retries it on
+//! another member. All others keep waiting, as in Go etcd.
 
 use super::Engine;
 

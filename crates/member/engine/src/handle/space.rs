@@ -15,6 +15,8 @@ use crate::thread::jobs;
 
 /// Time for which a defragmentation waits for a compaction. etcdctl gives both together 5 s by default.
 const COMPACTION_WAIT_MAX: Duration = Duration::from_secs(2);
+/// Interval at which the end of a compaction or a defragmentation is checked.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 fn quota_user() -> AuthInfo {
     AuthInfo { user: store::alarm::QUOTA_USER.to_owned(), revision: 0 }
@@ -51,6 +53,7 @@ impl Engine {
         if self.store.compaction_done() >= revision {
             return Ok(());
         }
+
         self.stats.awaited_compaction.fetch_max(revision, Relaxed);
         self.apply.push(jobs::Apply::Wake).map_err(|_| status::STOPPED)?;
 
@@ -62,7 +65,7 @@ impl Engine {
                 return Ok(());
             }
             tokio::select! {
-                () = tokio::time::sleep(Duration::from_millis(5)) => {}
+                () = tokio::time::sleep(POLL_INTERVAL) => {}
                 () = self.wait_stopping() => return Err(status::STOPPED),
             }
         }
@@ -72,13 +75,14 @@ impl Engine {
     /// Defragments the database, and waits for the last step. Writes continue in the meantime.
     pub async fn defragment(&self) -> Result<Result<(), DefragmentError>, Status> {
         self.apply.push(jobs::Apply::Step(ControlJob::Defragment.into())).map_err(|_| status::STOPPED)?;
+
         let ended =
             |store: &mut Store| (!store.is_defragmenting()).then(|| store.backend().defragment_error());
         loop {
             if let Some(error) = self.with_store(ended).await? {
                 return Ok(error.map_or(Ok(()), Err));
             }
-            tokio::time::sleep(Duration::from_millis(5)).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -92,8 +96,16 @@ impl Engine {
     async fn lags_in_cleanup(&self) -> bool {
         let limits = SpaceLimits::new(self.store.quota_bytes(), self.config.max_request_bytes);
         let can_shrink = || SpaceState::of(&self.store, self.id, false).can_shrink(&limits);
+
+        if self.leadership.is_leader() {
+            return false;
+        }
+        if can_shrink() {
+            return true;
+        }
+
         // A finished compaction frees its pages with the next commit.
-        !self.leadership.is_leader() && (can_shrink() || self.flush().await.is_ok() && can_shrink())
+        self.flush().await.is_ok() && can_shrink()
     }
 
     /// Proposes a NOSPACE alarm for this member, unless it only lags. A failure is only logged, because the next write tries
@@ -102,9 +114,14 @@ impl Engine {
         if self.lags_in_cleanup().await {
             return;
         }
-        let (action, alarm) = (AlarmAction::Activate.into(), pb::AlarmType::Nospace.into());
-        let (request, is_new) =
-            (pb::AlarmRequest { member_id: self.id, action, alarm }, !self.store.owns_nospace());
+
+        let request = pb::AlarmRequest {
+            member_id: self.id,
+            action: AlarmAction::Activate.into(),
+            alarm: pb::AlarmType::Nospace.into(),
+        };
+        let is_new = !self.store.owns_nospace();
+
         if let Err(status) = Box::pin(self.propose(&quota_user(), Field::Alarm, &request)).await {
             logging::warning!("failed to raise alarm", "error" = status.message.as_ref());
         } else if is_new && self.store.owns_nospace() {

@@ -26,6 +26,7 @@ impl Engine {
             "current-leader-member-id" = hex(former.0),
             "transferee-member-id" = hex(to)
         );
+
         let mut changes = self.leadership.subscribe();
         self.push(Input::TransferLeader { to: MemberId(to) })?;
         let moved = changes.wait_for(|soft| soft.leader == MemberId(to));
@@ -35,6 +36,7 @@ impl Engine {
             () = self.wait_declined() => return Err(status::TRANSFER_DECLINED),
             () = tokio::time::sleep(self.request_timeout) => return Err(status::TIMEOUT_TRANSFER),
         }
+
         self.log_transfer(former.0, to, start);
         Ok(())
     }
@@ -66,9 +68,11 @@ impl Engine {
     /// election.
     pub async fn hand_over_leadership(&self) {
         let soft = self.leadership.soft_state();
-        // A node that has stopped leads nobody.
+        // The push fails only if the node has stopped, and then there is no leadership to transfer.
         let _ = self.push(Input::HandOver);
-        let (local, leader) = (hex(self.id), hex(soft.leader.0));
+
+        let local = hex(self.id);
+        let leader = hex(soft.leader.0);
         if soft.leader.0 != self.id {
             logging::info!(
                 "skipped leadership transfer; local server is not leader",
@@ -85,6 +89,7 @@ impl Engine {
             );
             return;
         }
+
         let moved = self.move_leadership().await;
         if moved.is_ok() {
             // Followers may have sent proposals before they knew the new leader. These are still forwarded.
@@ -96,7 +101,7 @@ impl Engine {
                 "local-member-id" = local,
                 "error" = status.message.as_ref()
             );
-            // A stop needs the disk anyway. Until that responds, this member keeps the leases alive.
+            // The stop must wait for the disk anyway. Until the disk responds, this member keeps the leases alive.
             if self.stats.disk_fault(self.config.election_ms).is_some()
                 && let Ok(node) = self.node_status().await
                 && node.leader == node.id
@@ -108,8 +113,10 @@ impl Engine {
 
     /// Waits until the successor that the node has chosen leads.
     async fn move_leadership(&self) -> Result<(), Status> {
-        let (start, tick) = (Instant::now(), self.config.tick());
+        let start = Instant::now();
+        let tick = self.config.tick();
         let mut offered_at = start;
+
         // Raft aborts a transfer after one election timeout.
         while start.elapsed() < Duration::from_millis(self.config.election_ms) + tick {
             let node = self.node_status().await?;
@@ -117,9 +124,11 @@ impl Engine {
                 self.log_transfer(self.id, node.leader.0, start);
                 return Ok(());
             }
+
             if !node.transferee.is_none() || node.leader.is_none() {
                 offered_at = Instant::now();
             }
+
             // After a refusal, the node asks the next voter within a tick.
             let has_peer = node.conf_state.voters.iter().any(|id| self.peers.active_since(*id).is_some());
             if !has_peer || offered_at.elapsed() > tick + SUCCESSOR_CHECK {

@@ -28,7 +28,8 @@ pub struct RpcMetrics {
 impl Metrics {
     /// Returns the metrics of an RPC, and creates them at the first call. `extensive` adds the histogram of durations.
     pub fn rpc(&self, method: Method, extensive: bool) -> RpcMetrics {
-        let (service, name) = (method.info().service, method.info().name);
+        let service = method.info().service;
+        let name = method.info().name;
         let kind = match method.info().kind {
             Kind::Unary => "unary",
             Kind::ServerStream => "server_stream",

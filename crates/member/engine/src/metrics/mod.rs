@@ -57,6 +57,7 @@ impl Metrics {
         let mut all = self.all();
         all.extend(others);
         all.sort_unstable_by_key(|(head, _)| head.name);
+
         for (head, metric) in all {
             // As in Go, a family without members is omitted.
             if metric.is_empty() {

@@ -29,6 +29,7 @@ pub(super) fn refresh(metrics: &Metrics) {
             gauge.set(value);
         }
     }
+
     if let Some((received, sent)) = usage.network_bytes {
         metrics.process_network_receive_bytes_total.set(received);
         metrics.process_network_transmit_bytes_total.set(sent);

@@ -14,8 +14,10 @@ pub trait Collect {
     fn collect(&self, name: &str, out: &mut String) {
         self.lines(name, "", out);
     }
+
     /// Writes all lines with labels in the form `a="x",b="y"`.
     fn lines(&self, name: &str, labels: &str, out: &mut String);
+
     /// Whether the metric has no lines.
     fn is_empty(&self) -> bool {
         false
@@ -28,9 +30,9 @@ thread_local! {
     static SHARD: Cell<usize> = const { Cell::new(0) };
 }
 
-/// Assigns the shard of event loop `at` to this thread.
-pub fn enter_event_loop(at: usize) {
-    SHARD.set((at + 1) % SHARDS);
+/// Assigns the shard of the event loop with this index to the current thread.
+pub fn enter_event_loop(index: usize) {
+    SHARD.set((index + 1) % SHARDS);
 }
 
 /// A value that is split into shards, so that event loops do not contend for one cache line on each request. Threads
@@ -48,6 +50,7 @@ impl<T> Sharded<T> {
     fn local_shard(&self) -> &T {
         &self.0[SHARD.get()].0
     }
+
     fn iter(&self) -> impl Iterator<Item = &T> {
         self.0.iter().map(|line| &line.0)
     }
@@ -63,15 +66,18 @@ impl Counter {
     pub fn add(&self, n: u64) {
         self.0.local_shard().fetch_add(n, Relaxed);
     }
+
     /// Adds one.
     #[inline]
     pub fn inc(&self) {
         self.add(1);
     }
+
     /// Sets the total, if it is counted elsewhere.
     pub fn set(&self, total: u64) {
         self.0.0[0].0.store(total, Relaxed);
     }
+
     /// Returns the total.
     pub fn get(&self) -> u64 {
         self.0.iter().map(|part| part.load(Relaxed)).sum()
@@ -87,29 +93,34 @@ impl Gauge {
     pub fn set(&self, value: f64) {
         self.0.store(value.to_bits(), Relaxed);
     }
+
     /// Sets an integer. Values beyond 2^53 are rounded.
     #[allow(clippy::cast_precision_loss)]
     pub fn set_int(&self, value: i64) {
         self.set(value as f64);
     }
+
     /// Sets 1 for true and 0 for false.
     pub fn set_bool(&self, on: bool) {
         self.set(f64::from(u8::from(on)));
     }
+
     /// Adds `delta`, which may be negative.
     #[inline]
     pub fn add(&self, delta: f64) {
         add_f64(&self.0, delta);
     }
+
     /// Returns the value.
     pub fn get(&self) -> f64 {
         f64::from_bits(self.0.load(Relaxed))
     }
 }
 
-fn add_f64(at: &AtomicU64, delta: f64) {
+/// Adds to the `f64` whose bits `cell` holds.
+fn add_f64(cell: &AtomicU64, delta: f64) {
     let sum = |bits| (f64::from_bits(bits) + delta).to_bits();
-    at.update(Relaxed, Relaxed, sum);
+    cell.update(Relaxed, Relaxed, sum);
 }
 
 /// Counts observed values in buckets.
@@ -133,21 +144,24 @@ impl Histogram {
         let observed = || CacheLine(Observations { counts: counts(), sum: AtomicU64::new(0) });
         Histogram { observed: Sharded(std::array::from_fn(|_| observed())), bounds }
     }
+
     /// Counts a value.
     pub fn observe(&self, value: f64) {
-        let at = self.bounds.partition_point(|bound| *bound < value);
+        let bucket = self.bounds.partition_point(|bound| *bound < value);
         let observed = self.observed.local_shard();
-        observed.counts[at].fetch_add(1, Relaxed);
+        observed.counts[bucket].fetch_add(1, Relaxed);
         add_f64(&observed.sum, value);
     }
+
     /// Counts a duration in seconds.
     #[inline]
     pub fn observe_time(&self, time: Duration) {
         self.observe(time.as_secs_f64());
     }
+
     /// Returns the number of values in a bucket.
-    fn count_at(&self, at: usize) -> u64 {
-        self.observed.iter().map(|observed| observed.counts[at].load(Relaxed)).sum()
+    fn count_in(&self, bucket: usize) -> u64 {
+        self.observed.iter().map(|observed| observed.counts[bucket].load(Relaxed)).sum()
     }
 }
 
@@ -214,10 +228,11 @@ impl Collect for Histogram {
         let comma = if labels.is_empty() { "" } else { "," };
         let mut cumulative = 0;
         for n in 0..=self.bounds.len() {
-            cumulative += self.count_at(n);
+            cumulative += self.count_in(n);
             let bound = self.bounds.get(n).map_or("+Inf".into(), |b| golang::float(*b));
             line(name, "_bucket", &format!("{labels}{comma}le=\"{bound}\""), &cumulative.to_string(), out);
         }
+
         let sum = self.observed.iter().map(|observed| f64::from_bits(observed.sum.load(Relaxed))).sum();
         line(name, "_sum", labels, &golang::float(sum), out);
         line(name, "_count", labels, &cumulative.to_string(), out);
@@ -236,6 +251,7 @@ impl<T: Collect> Collect for Family<T> {
             member.lines(name, &labels.join(","), out);
         }
     }
+
     fn is_empty(&self) -> bool {
         self.members.read().is_empty()
     }

@@ -27,6 +27,7 @@ impl Addresses {
     pub fn new(config: &Config, id: u64, members: &Members) -> Addresses {
         let text = |urls: &[golang::Url]| Vec::from_iter(urls.iter().map(ToString::to_string));
         let is_own = |urls: &[String]| bootstrap::same_urls(urls, &text(&config.advertise_peer_urls));
+
         let listed = bootstrap::parse(&config.initial_cluster).unwrap_or_default();
         let mut listed =
             BTreeMap::from_iter(listed.into_iter().map(|(name, urls)| (name.to_owned(), text(&urls))));
@@ -34,10 +35,15 @@ impl Addresses {
         if !config.update_peer_urls || !listed.get(&config.name).is_some_and(|urls| is_own(urls)) {
             listed.clear();
         }
+
         let has_moved =
             config.update_peer_urls && members.list.get(&id).is_some_and(|own| !is_own(&own.peer_urls));
-        let former =
-            members.list.values().filter(|_| has_moved).flat_map(|member| member.peer_urls.clone()).collect();
+        let former = if has_moved {
+            members.list.values().flat_map(|member| member.peer_urls.clone()).collect()
+        } else {
+            Vec::new()
+        };
+
         Addresses {
             is_enabled: config.update_peer_urls,
             has_moved,
@@ -53,7 +59,9 @@ impl Addresses {
         let is_listed = self.listed.contains_key(&member.name);
         let stored = member.peer_urls.iter().filter(|url| !is_listed && !self.former.contains(url));
         for url in stored.chain(self.listed.get(&member.name).into_iter().flatten()) {
-            urls.extend((!urls.contains(url)).then(|| url.clone()));
+            if !urls.contains(url) {
+                urls.push(url.clone());
+            }
         }
         urls
     }

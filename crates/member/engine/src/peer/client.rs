@@ -137,12 +137,14 @@ impl Dialer {
             skip_verify: config.peer_auto_tls,
             ..tls::ClientFiles::from(&config.peer_tls)
         };
+
         let has_files = files != tls::ClientFiles::default();
         let crl_file = config.peer_tls.crl_file.clone();
         let tls = Tls { files, crl_file, protocols: config.tls_protocols(), connector: OnceLock::new() };
         if has_files {
             tls.connector()?;
         }
+
         Ok(Dialer {
             tls: Arc::new(tls),
             local_address: choose_local_address(config),
@@ -163,7 +165,8 @@ impl Dialer {
     /// Adds URLs to those of [`Dialer::restrict_to`].
     pub fn permit(&self, urls: &[String]) {
         if let Some(permitted) = &mut *self.permitted.lock() {
-            permitted.extend(urls.iter().take(PERMITTED_MAX.saturating_sub(permitted.len())).cloned());
+            let room = PERMITTED_MAX.saturating_sub(permitted.len());
+            permitted.extend(urls.iter().take(room).cloned());
         }
     }
 
@@ -203,6 +206,7 @@ impl Dialer {
                     "with --update-peer-urls, {url} is not called, because the members file omits it"
                 )));
             }
+
             let url = Url::parse(url).map_err(Error::Url)?;
             if url.is_socket_file() {
                 // Peers do not use TLS on Unix sockets, even with the scheme `unixs`.
@@ -211,6 +215,7 @@ impl Dialer {
                     socket.map_err(|_| Error::Timeout)?.map_err(|e| Error::Dial("unix", url.host, e))?;
                 return Ok((Box::new(socket) as Box<dyn Stream>, Host(None)));
             }
+
             let dialed = tokio::time::timeout(self.timeout, self.dial(&url.host, send_timeout)).await;
             if matches!(dialed, Ok(Ok(_))) {
                 self.unreachable.lock().remove(&url.host);
@@ -223,6 +228,7 @@ impl Dialer {
             if url.scheme != Scheme::Https {
                 return Ok((Box::new(socket), host));
             }
+
             let handshake = self.tls.connector()?.connect(tls::LongReads::new(socket), url.host_name());
             let stream =
                 tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await.map_err(|_| Error::Timeout)??;
@@ -289,6 +295,7 @@ impl Dialer {
                 self.idle.keep(url, connection);
                 Ok(Response::from_parts(head, body))
             };
+
             let response = tokio::time::timeout(timeout, exchange).await.unwrap_or(Err(Error::Timeout));
             if response.is_err() {
                 // The host may have failed without closing its connections. Discard all idle connections to it, so that the

@@ -157,6 +157,7 @@ impl Encoder {
                 self.position.index.0 = message.index.0.wrapping_add(message.entries.len() as u64);
                 return;
             }
+
             out.byte(FULL_MESSAGE);
             self.position = Position::after(message);
         }
@@ -232,8 +233,15 @@ pub struct Decoder {
 impl Decoder {
     /// Creates the decoder of a new stream from `remote` to `local`.
     pub fn new(kind: Kind, local: MemberId, remote: MemberId) -> Decoder {
-        let (position, state) = Default::default();
-        Decoder { kind, local, remote, position, state, partial: BytesMut::new(), rest: Bytes::new() }
+        Decoder {
+            kind,
+            local,
+            remote,
+            position: Position::default(),
+            state: State::default(),
+            partial: BytesMut::new(),
+            rest: Bytes::new(),
+        }
     }
 
     /// Adds received bytes. Call this only after [`Decoder::next_message`] has returned `None`.
@@ -266,6 +274,7 @@ impl Decoder {
         if self.partial.is_empty() && self.rest.len() >= wanted {
             return Some(self.rest.split_to(wanted));
         }
+
         let missing = wanted.saturating_sub(self.partial.len()).min(self.rest.len());
         if self.partial.is_empty() {
             self.partial.reserve(wanted.min(RESERVE_BYTES));
@@ -279,7 +288,7 @@ impl Decoder {
         match (&self.state, self.kind) {
             (State::Begin, Kind::MsgApp) => 1,
             (State::FullMessage(len) | State::Entry(len, _), _) => *len,
-            _ => 8,
+            _ => size_of::<u64>(),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Makes the handshakes that the [`Detector`] asks for, and tells the node when it finds the leader gone.
+//! Makes the TCP handshakes that the [`Detector`] asks for, and tells the node when the leader is found to be down.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -24,7 +24,7 @@ const ATTEMPTS_MAX: usize = 4;
 /// A process that exits closes its sockets one by one, and its listener may be the last. A connection that stays open
 /// for this time shows that the process lives.
 const EXIT_TIME: Duration = Duration::from_millis(250);
-/// Interval at which this member looks whether the other sockets of such a process have closed.
+/// Interval at which this member checks whether the other sockets of an exiting process have closed.
 const EXIT_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Reports to the node that the leader is down. Cheap to clone.
@@ -42,7 +42,8 @@ impl FailureDetector {
     pub fn new(config: &Config, leadership: &Arc<Leadership>) -> Option<FailureDetector> {
         let detector =
             Detector::new(config.tick(), Duration::from_millis(config.election_ms), link::FIRST_PAUSE);
-        (config.fast_failover && config.avoid_sick_members && config.pre_vote).then(|| FailureDetector {
+        let is_enabled = config.fast_failover && config.avoid_sick_members && config.pre_vote;
+        is_enabled.then(|| FailureDetector {
             detector: Arc::new(Mutex::new(detector)),
             start: Instant::now(),
             leadership: leadership.clone(),
@@ -66,6 +67,7 @@ impl FailureDetector {
         if before.leader != peer.id && !may_have_led {
             return;
         }
+
         for url in peer.urls().iter() {
             if !refuses(peers.dialer(), url).await {
                 return;
@@ -87,7 +89,8 @@ impl FailureDetector {
         let patience = self.detector.lock().patience();
         let mut pause = patience;
         loop {
-            let due = Instant::now() + std::mem::replace(&mut pause, patience);
+            let due = Instant::now() + pause;
+            pause = patience;
             sleep_until(due).await;
             let before = self.leadership.soft_state();
             if before.leader != peer.id {
@@ -117,7 +120,8 @@ impl FailureDetector {
         self.detector.lock().judge_silence(self.start.elapsed(), knock, elapsed, &peer.observation())
     }
 
-    /// Gives the node the evidence, and then its turns if the peer was the leader `before`.
+    /// Reports to the node that the peer is down. If the peer was the leader `before`, repeats the report for each turn
+    /// of the early election.
     async fn elect(self, peers: Peers, peer: Arc<Peer>, mut suspicion: Suspicion, before: SoftState) {
         peers.input(Input::PeerDown { peer: peer.id, turn: 0 });
         if before.leader != peer.id {
@@ -193,6 +197,7 @@ async fn answers(dialer: &Dialer, addresses: &[SocketAddr], knock: Knock) -> boo
             std::future::pending().await
         }
     };
+
     let mut attempts = FuturesUnordered::new();
     for address in addresses {
         attempts.extend(knock.delays().map(|delay| attempt(*address, delay)));

@@ -88,7 +88,7 @@ impl Identity {
         }
     }
 
-    /// Limits the rate of the lines about a member of another origin or history, which calls again and again.
+    /// Limits the rate of the log lines about a member of another origin or history, which keeps retrying.
     fn may_log_origin(&self) -> bool {
         let mut logged = self.origin_logged.lock();
         let is_due = logged.is_none_or(|time| time.elapsed() >= ORIGIN_LOG_INTERVAL);
@@ -103,9 +103,11 @@ impl Identity {
         let theirs = header_str(headers, SERVER_VERSION);
         let theirs_min = header_str(headers, MIN_VERSION);
         let version = |text: &str| Version::parse(if text.is_empty() { DEFAULT_VERSION } else { text });
-        let (own, own_min) = (Version::parse(self.version), Version::parse(MIN_CLUSTER_VERSION));
+        let own = Version::parse(self.version);
+        let own_min = Version::parse(MIN_CLUSTER_VERSION);
         let is_compatible =
             version(theirs) >= own_min && version(theirs_min).is_some_and(|min| Some(min) <= own);
+
         let log_refusal = |text: &'static str| {
             log::warning!(
                 text,
@@ -119,10 +121,12 @@ impl Identity {
                 "remote-peer-cluster-id" = header_str(headers, CLUSTER_ID).to_owned()
             );
         };
+
         if !is_compatible {
             log_refusal("failed version compatibility check");
             return Err(Incompatible::Version);
         }
+
         if header_str(headers, CLUSTER_ID) != format!("{:x}", self.cluster_id) {
             log_refusal("request cluster ID mismatch");
             if self.may_log_origin() {
@@ -202,7 +206,7 @@ impl Peers {
         }
     }
 
-    /// Returns the Unix time at which the cluster has last gone back to an earlier state, if this member or a peer knows it.
+    /// Returns the Unix time of the cluster's last rollback to an earlier state, if this member or a peer knows it.
     pub fn rewound_s(&self) -> Option<u64> {
         let own = self.0.deps.files.database.data_status().log_status.rewound_s;
         let own =
@@ -210,8 +214,8 @@ impl Peers {
         own.max(*self.0.rewound_s.lock())
     }
 
-    /// Refuses such a request from a cluster that only has the same ids. Raft would take its snapshot, and would join the
-    /// two logs wherever their terms happen to be equal.
+    /// Refuses a Raft request from another cluster that merely has the same ids. Raft would accept that cluster's
+    /// snapshot, and would join the two logs wherever their terms happen to be equal.
     pub fn check_history(&self, headers: &HeaderMap) -> Result<(), replica::Finding> {
         let theirs = header_str(headers, HISTORY).parse().ok();
         let database = &self.0.deps.files.database;
@@ -227,7 +231,7 @@ impl Peers {
             return Err(finding);
         }
 
-        // Members that join after a recovery learn of it in this way.
+        // Members that join after a recovery learn its time from this header.
         let theirs = header_str(headers, REWOUND).parse().ok().min(Some(crate::unix_seconds()));
         let mut known = self.0.rewound_s.lock();
         *known = known.max(theirs);

@@ -13,6 +13,8 @@ use raft::MemberId;
 use super::client::{Dialer, Error, PROBE_BYTES_MAX};
 use super::{Peer, Peers};
 
+/// The padding of a request that only tests whether the link is up.
+const SMALL_PADDING_BYTES: usize = 1;
 /// Paddings that exceed a usual packet, and a jumbo frame.
 const PADDING_BYTES: [usize; 2] = [1500, 10_000];
 /// On a link that is only slow, the large request takes at most this multiple of the time of the small one.
@@ -35,13 +37,15 @@ async fn run(peers: Peers, peer: Arc<Peer>) {
     let Ok(_running) = peer.link_check.try_lock() else { return };
     let check = Check { peers: &peers, peer: &peer, url: peer.url(), timeout: peers.0.deps.election_timeout };
     let mut packets = check.run().await;
-    // A blip or a restart of the peer shows no loss either, but is no proof of a repair.
+
+    // A brief outage or a restart of the peer also shows no loss, so only a large request proves that the link is repaired.
     if packets == Some(LargePackets::Pass)
         && peer.needs_small_segments()
         && !check.passes_in_full_segments().await
     {
         packets = None;
     }
+
     let is_awaited = peer.is_check_awaited.swap(false, Relaxed);
     let Some(packets) = packets else { return };
 
@@ -54,11 +58,14 @@ async fn run(peers: Peers, peer: Arc<Peer>) {
         // The other links often share the fault, and the next leader may need them at once.
         let members = peers.0.deps.store.members();
         let others = members.list.keys().filter_map(|id| peers.get(MemberId(*id)));
-        others.filter(|other| !other.needs_small_segments()).for_each(|other| start(&peers, &other));
+        for other in others.filter(|other| !other.needs_small_segments()) {
+            start(&peers, &other);
+        }
     }
+
     if is_awaited {
-        let leads = peers.0.deps.leadership.soft_state().leader == peers.identity().id;
-        let loses_large = peer.link.lock().is_impaired(packets, leads);
+        let is_leader = peers.0.deps.leadership.soft_state().leader == peers.identity().id;
+        let loses_large = peer.link.lock().is_impaired(packets, is_leader);
         peers.input(node::Input::LinkChecked { peer: peer.id, loses_large });
     }
 }
@@ -75,7 +82,7 @@ impl Check<'_> {
     /// Returns `None` if the link is too slow to tell.
     async fn run(&self) -> Option<LargePackets> {
         let mut start = Instant::now();
-        if self.times_out(1, self.timeout).await {
+        if self.times_out(SMALL_PADDING_BYTES, self.timeout).await {
             return self.judge_without_connection().await;
         }
         if !self.tries_large(start) {
@@ -103,18 +110,18 @@ impl Check<'_> {
             return Some(LargePackets::Pass);
         }
         // The peer may only have been paused, so full segments must fail once more.
-        let is_avoidable =
-            self.passes_in_small_segments(PADDING_BYTES[0]).await && self.times_out(1, self.timeout).await;
+        let is_avoidable = self.passes_in_small_segments(PADDING_BYTES[0]).await
+            && self.times_out(SMALL_PADDING_BYTES, self.timeout).await;
         is_avoidable.then_some(LargePackets::Avoidable)
     }
 
-    /// Returns `None` if a large request has failed by chance, or because the link was cut meanwhile.
+    /// Returns `None` if a large request has failed by chance, or because the link went down meanwhile.
     async fn explain_timeout(&self, bytes: usize) -> Option<LargePackets> {
         if self.passes_in_small_segments(bytes).await {
             // The request may just have stalled once.
             return self.times_out(bytes, self.quick()).await.then_some(LargePackets::Avoidable);
         }
-        if !self.times_out(1, self.quick()).await {
+        if !self.times_out(SMALL_PADDING_BYTES, self.quick()).await {
             return Some(LargePackets::Lost);
         }
 

@@ -160,9 +160,11 @@ impl Peers {
             let mut request =
                 http::Request::post(path).body(Bytes::new()).map_err(|error| error.to_string())?;
             self.identity().add_headers(request.headers_mut());
-            // A new connection belongs to the runtime that opens it, and then serves other requests too. That of the caller
-            // may stand still: the backup runs its own only while it waits.
-            let (dialer, url) = (self.dialer().clone(), url.clone());
+
+            // A new connection belongs to the runtime that opens it, and then serves other requests too. The caller's
+            // runtime may be idle: the backup runs its runtime only while it waits.
+            let dialer = self.dialer().clone();
+            let url = url.clone();
             let exchange =
                 async move { dialer.request(&url, request, ANSWER_BYTES_MAX, ANSWER_TIMEOUT).await };
             match self.0.deps.runtime.spawn(exchange).await.map_err(|error| error.to_string())? {
@@ -238,6 +240,7 @@ impl Peers {
         if urls.is_empty() || id == self.identity().id || self.0.table.read().contains_key(&id) {
             return;
         }
+
         let mut table = self.0.table.write();
         let remotes = table.values().filter(|peer| peer.is_remote).count();
         if remotes < REMOTES_MAX && !table.contains_key(&id) && !self.is_removed(id) {
@@ -249,7 +252,8 @@ impl Peers {
     pub fn follow(&self, peer: &Peer, headers: &http::HeaderMap) {
         let urls =
             Vec::from_iter(identity::header_str(headers, identity::PEER_URLS).split(',').map(String::from));
-        let (addresses, members) = (&self.0.deps.addresses, self.0.deps.store.members());
+        let addresses = &self.0.deps.addresses;
+        let members = self.0.deps.store.members();
         if let Some((urls, member)) = normalized_urls(&urls).zip(members.list.get(&peer.id.0))
             && addresses.is_enabled
             && peer.reached_at().is_none_or(|url| urls.contains(&url))
@@ -329,15 +333,7 @@ impl Peers {
         message.entries.retain(|entry| {
             let checked = match entry.kind {
                 EntryKind::Normal => store.check_proposal(&entry.data),
-                EntryKind::ConfChange | EntryKind::ConfChangeV2 => wal::codec::conf_change_of(entry)
-                    .map_err(|error| error.to_string())
-                    .and_then(|(_, change)| store.check_conf_change(&change))
-                    .and_then(|member| match member {
-                        Some(member) if normalized_urls(&member.peer_urls).is_none() => {
-                            Err(format!("invalid peer URLs {:?}", member.peer_urls))
-                        }
-                        _ => Ok(()),
-                    }),
+                EntryKind::ConfChange | EntryKind::ConfChangeV2 => check_conf_change(store, entry),
             };
             if let Err(reason) = &checked {
                 log::warning!(
@@ -372,6 +368,7 @@ impl Peers {
             );
             return Err(Rejected::Removed);
         }
+
         if message.to != self.identity().id {
             log::warning!(
                 "rejected Raft message to mismatch member",
@@ -380,6 +377,7 @@ impl Peers {
             );
             return Err(Rejected::Mismatch);
         }
+
         if message.kind.is_local() {
             return Ok(false);
         }
@@ -411,7 +409,8 @@ impl Peers {
     }
 
     fn route(&self, peer: &Peer, message: Message) {
-        let (kind, to) = (message.kind, message.to);
+        let kind = message.kind;
+        let to = message.to;
         if !peer.send(message) {
             log::warning!(
                 "dropped internal Raft message since sending buffer is full",
@@ -446,6 +445,17 @@ impl Outbox for Peers {
     }
 }
 
+/// Checks a configuration change that a peer has forwarded.
+fn check_conf_change(store: &StoreReader, entry: &raft::Entry) -> Result<(), String> {
+    let (_, change) = wal::codec::conf_change_of(entry).map_err(|error| error.to_string())?;
+    match store.check_conf_change(&change)? {
+        Some(member) if normalized_urls(&member.peer_urls).is_none() => {
+            Err(format!("invalid peer URLs {:?}", member.peer_urls))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Parses an id in hex without leading zeros.
 pub fn parse_id(text: &str) -> Option<MemberId> {
     u64::from_str_radix(text, 16).ok().map(MemberId).filter(|id| hex(id.0) == text.to_ascii_lowercase())
@@ -470,8 +480,10 @@ impl PeerConnections for Peers {
                 "removed-remote-peer-id" = id.to_string()
             );
         }
+
         for member in members.list.values().filter(|member| member.id != own.0) {
-            let (id, urls) = (MemberId(member.id), self.0.deps.addresses.of(member));
+            let id = MemberId(member.id);
+            let urls = self.0.deps.addresses.of(member);
             match table.get(&id) {
                 Some(peer) if !peer.is_remote => peer.set_urls(&urls, own),
                 known => {

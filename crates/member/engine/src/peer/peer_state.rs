@@ -39,7 +39,9 @@ pub(super) struct WriterHandle {
 impl Drop for WriterHandle {
     /// Wakes the stream, which then notices that it was ended.
     fn drop(&mut self) {
-        self.task.take().into_iter().for_each(Waker::wake);
+        if let Some(task) = self.task.take() {
+            task.wake();
+        }
     }
 }
 
@@ -95,7 +97,8 @@ impl Peer {
     /// Starts the tasks that exchange messages with a member.
     pub(super) fn start(peers: &Peers, id: MemberId, urls: &[String], is_remote: bool) -> Arc<Peer> {
         let local = peers.identity().id;
-        let (local_id, remote_id) = (local.to_string(), id.to_string());
+        let local_id = local.to_string();
+        let remote_id = id.to_string();
         log::info!("starting remote peer", "remote-peer-id" = remote_id.clone());
         let thread_name = || format!("peer-{}", peers.0.own_loops.fetch_add(1, Ordering::Relaxed) + 1);
         let own_loop = if is_remote { None } else { OwnLoop::start(thread_name()) };
@@ -118,6 +121,7 @@ impl Peer {
             sent_bytes: peers.metrics().etcd_network_peer_sent_bytes_total.with(&[&remote_id]),
             received_bytes: peers.metrics().etcd_network_peer_received_bytes_total.with(&[&remote_id]),
         });
+
         let mut tasks = pipeline::start(peers, &peer);
         if !is_remote {
             peers.metrics().etcd_network_known_peers.with(&[&local_id, &remote_id]).set(1.0);
@@ -127,19 +131,20 @@ impl Peer {
                 tasks.push(peers.spawn_on(&peer.runtime, read).abort_handle());
             }
             tasks.push(peers.spawn(probe::run(peers.clone(), peer.clone())));
-            let detector = peers.0.deps.failover.clone();
-            tasks.extend(
-                detector.map(|detector| peers.spawn(detector.watch_host(peers.clone(), peer.clone()))),
-            );
+            if let Some(detector) = peers.0.deps.failover.clone() {
+                tasks.push(peers.spawn(detector.watch_host(peers.clone(), peer.clone())));
+            }
         }
-        // The own loop lasts as long as this task, so it ends with the peer or with the shared loop.
-        tasks.extend(own_loop.map(|own_loop| {
-            peers.spawn(async move {
+
+        // This task owns the peer's event loop, which therefore ends with the peer or with the shared loop.
+        if let Some(own_loop) = own_loop {
+            tasks.push(peers.spawn(async move {
                 let _running = own_loop;
                 std::future::pending().await
-            })
-        }));
+            }));
+        }
         *peer.tasks.lock() = tasks;
+
         let what = if is_remote { "added new remote peer" } else { "added remote peer" };
         log::info!(
             what,
@@ -269,8 +274,11 @@ impl Peer {
             }
         }
         drop(link);
+
         for (sink, task) in inline.into_iter().flatten() {
-            sink.upgrade().into_iter().for_each(|sink| sink.write_now(&task));
+            if let Some(sink) = sink.upgrade() {
+                sink.write_now(&task);
+            }
         }
     }
 
@@ -287,7 +295,9 @@ impl Peer {
 
     /// Returns the IP address at which `url` has led to the member, if its last stream came from there.
     pub(super) fn address_of(&self, url: &str) -> Option<std::net::IpAddr> {
-        self.location.lock().reached.as_ref().filter(|(reached, _)| reached == url)?.1?.0
+        let location = self.location.lock();
+        let (_, host) = location.reached.as_ref().filter(|(reached, _)| reached == url)?;
+        (*host)?.0
     }
 
     /// Returns the address at which the member was last reached.
@@ -337,6 +347,7 @@ impl Peer {
         let result = event(&mut link.contact, self.now());
         let is_active = link.contact.active_since().is_some();
         drop(link);
+
         if is_active != was_active && !self.is_remote {
             self.report_activity(is_active, reason);
         }

@@ -1,4 +1,4 @@
-//! Sends messages to a peer as single HTTP requests, when its link says so.
+//! Sends messages to a peer as single HTTP requests, when its link chooses that route.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +11,7 @@ use raft::Message;
 use wal::codec;
 
 use super::{Peer, Peers};
+
 /// Number of concurrent requests.
 const PARALLEL: usize = 4;
 /// Timeout of a request.
@@ -33,7 +34,8 @@ pub(super) fn start(peers: &Peers, peer: &Arc<Peer>) -> Vec<tokio::task::AbortHa
 
 async fn run(peers: Peers, peer: Arc<Peer>, lane: Lane) {
     loop {
-        let (next, url) = (peer.link.lock().next_request(lane, peer.now()), peer.url());
+        let next = peer.link.lock().next_request(lane, peer.now());
+        let url = peer.url();
         peer.flush();
         match next {
             None => peer.lanes[lane as usize].notified().await,

@@ -17,10 +17,11 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 /// A larger difference between the clocks of two members is logged.
 const CLOCK_DRIFT_MAX: Duration = Duration::from_secs(1);
 
-/// Returns to the stored URLs of a peer if `--initial-cluster` has outdated ones. The member there must know the present URLs
-/// of this one, which the original of a copied cluster does not.
+/// Returns to the stored URLs of a peer if `--initial-cluster` has outdated ones. The member at those URLs must know the
+/// current URLs of this member, which the original of a copied cluster does not.
 async fn try_stored_urls(peers: &Peers, peer: &Peer) {
-    let (deps, own) = (&peers.0.deps, peers.identity());
+    let deps = &peers.0.deps;
+    let own = peers.identity();
     let members = deps.store.members();
     let Some(member) = members.list.get(&peer.id.0) else { return };
     if !deps.addresses.is_enabled
@@ -29,6 +30,7 @@ async fn try_stored_urls(peers: &Peers, peer: &Peer) {
     {
         return;
     }
+
     let is_own =
         |listed: &store::Member| listed.id == own.id.0 && bootstrap::same_urls(&listed.peer_urls, &own.urls);
     if members.list.values().any(is_own)
@@ -53,6 +55,7 @@ pub(super) async fn run(peers: Peers, peer: Arc<Peer>) {
         }
         is_due
     };
+
     let mut round_trip = Duration::ZERO;
     loop {
         tokio::time::sleep(INTERVAL).await;
@@ -62,7 +65,8 @@ pub(super) async fn run(peers: Peers, peer: Arc<Peer>) {
         }
 
         for url in peer.urls().iter() {
-            let (start, sent) = (Instant::now(), SystemTime::now());
+            let start = Instant::now();
+            let sent = SystemTime::now();
             let request = Request::get("/raft/probing").body(Bytes::new()).unwrap_or_default();
             let response = peers.dialer().request(url, request, PROBE_BYTES_MAX, INTERVAL).await;
             if *url == peer.url() {

@@ -109,12 +109,14 @@ impl<'a> PeerRequest<'a> {
         for (name, value) in &self.headers {
             request = request.header(name, value);
         }
+
         let failed = |error: &dyn std::fmt::Display| RequestError::Failed(error.to_string());
         let request = request.body(self.body.clone()).map_err(|error| failed(&error))?;
         let bytes_max =
             if self.path == TIME_TO_LIVE_PATH { LEASE_KEYS_BYTES_MAX } else { RESPONSE_BYTES_MAX };
         let sent = self.dialer.request(url, request, bytes_max, timeout);
         let response = sent.await.map_err(|error| failed(&error))?;
+
         if response.status() == StatusCode::OK {
             return Ok(response);
         }
@@ -191,11 +193,13 @@ async fn cluster_at(dialer: &Dialer, url: &str, timeout: Duration, log_errors: b
             return None;
         }
     };
+
     let id = response.headers().get("x-etcd-cluster-id").and_then(|id| id.to_str().ok());
     let Some(id) = id.and_then(|id| u64::from_str_radix(id, 16).ok()) else {
         log::warning!("failed to parse cluster ID", "address" = address);
         return None;
     };
+
     match serde_json::from_slice::<Option<Vec<store::Member>>>(response.body()) {
         Ok(members) => {
             let mut members = members.unwrap_or_default();
@@ -330,6 +334,7 @@ pub async fn promote(
     let path = format!("/members/promote/{id}");
     let headers = token.map(|token| (header::AUTHORIZATION, token.to_owned())).into_iter().collect();
     let request = PeerRequest { dialer, method: Method::POST, path: &path, headers, body: Bytes::new() };
+
     let mut failed = RequestError::Failed(NO_URL.into());
     for url in urls {
         match request.send(url, timeout).await {

@@ -28,13 +28,15 @@ use crate::metrics::Metrics;
 use crate::thread::jobs;
 use crate::transfers::{Transfer, Transfers};
 
+/// Size of the length that precedes the message.
+const LENGTH_BYTES: usize = size_of::<u64>();
 /// Limit on the length of the message before the database.
 const HEAD_BYTES_MAX: u64 = 64 << 20;
 /// Time within which the receiver must respond after the whole database was sent.
 const STORE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Lowest speed at which the receiver checks the database, which extends that time.
 const CHECK_BYTES_PER_SECOND: u64 = 20 << 20;
-/// Failed snapshots that are further apart do not count as a row.
+/// Failed snapshots that are further apart do not count as consecutive.
 const FAILURES_APART_MAX: Duration = Duration::from_secs(60);
 /// Longest pause between snapshots that keep failing, in seconds.
 const RETRY_PAUSE_MAX_S: u64 = 8;
@@ -98,10 +100,11 @@ impl Peer {
 }
 
 impl Peers {
-    /// Tells the node which entries the WAL has from before the last start, since they may serve instead of a snapshot.
+    /// Tells the node which entries the WAL has from before the last start, because they may replace a snapshot.
     async fn offer_old_segments(&self, committed: (Index, raft::Term)) {
         let Files { disk, wal_dir: Some(wal_dir), .. } = &self.0.deps.files else { return };
-        let (disk, wal_dir) = (disk.clone(), wal_dir.clone());
+        let disk = disk.clone();
+        let wal_dir = wal_dir.clone();
         let survey = move || replica::SnapshotFiles::survey_log(&*disk, &wal_dir, committed);
         self.input(Input::OlderEntries(nonblocking::blocking::run(survey).await.unwrap_or_default()));
     }
@@ -111,6 +114,7 @@ impl Peers {
         let index = message.snapshot.as_ref().map_or(0, |snapshot| snapshot.index.0);
         let head = encode_head(&message);
         let total = head.len() as u64 + source.len();
+
         let log_transfer = |what: &'static str, error: Option<String>| match error {
             None => log::info!(
                 what,
@@ -128,6 +132,7 @@ impl Peers {
                 "error" = error
             ),
         };
+
         log_transfer("sending database snapshot", None);
         let in_flight = self.metrics().etcd_network_snapshot_send_inflights_total.with(&[&to]);
         in_flight.add(1.0);
@@ -135,6 +140,7 @@ impl Peers {
         let url = peer.url();
         let sent = self.post_snapshot(peer, &url, head, source).await;
         in_flight.add(-1.0);
+
         match sent {
             Ok(()) => {
                 log_transfer("sent database snapshot", None);
@@ -171,6 +177,7 @@ impl Peers {
         let copy = PinnedCopy::of_snapshot(source, self.0.deps.files.database.clone());
         let (outgoing, sending) =
             copy.send(head, self.0.deps.stats.clone(), |bytes| peer.sent_bytes.add(bytes));
+
         let failure = async {
             if let Err(error) = sending.await {
                 return error;
@@ -178,6 +185,7 @@ impl Peers {
             tokio::time::sleep(store_timeout).await;
             CopyError::Stalled
         };
+
         let request = pipeline::request(self, "/raft/snapshot", "application/octet-stream", outgoing);
         let dialer = self.dialer_for(peer).clone();
         let url = url.to_owned();
@@ -188,7 +196,8 @@ impl Peers {
             Ok::<_, client::Error>((status, client::collect(response.into_body(), RESPONSE_BYTES_MAX).await?))
         };
 
-        // Only the connection moves there. The shared loop keeps the reader of the file, and waits for it at a stop.
+        // Only the connection moves to a loop of its own. The shared loop keeps the reader of the file, and waits for that
+        // reader at a stop.
         let own_loop = OwnLoop::start("peer-snapshot".into());
         let runtime = own_loop.as_ref().map_or(&self.0.deps.runtime, OwnLoop::runtime);
         let exchange = async {
@@ -227,6 +236,7 @@ impl Peers {
     ) -> Result<(), ReceiveError> {
         let start = Instant::now();
         let local = self.identity().id.to_string();
+
         let (message, rest) = read_head(&mut body).await.inspect_err(|error| {
             log::warning!(
                 "failed to decode Raft message",
@@ -235,10 +245,12 @@ impl Peers {
                 "error" = error.to_string()
             );
         })?;
+
         let index = match &message.snapshot {
             Some(snapshot) if message.kind == MessageKind::Snap => snapshot.index,
             _ => return Err(ReceiveError::WrongType),
         };
+
         self.accepts(&message, 0)?;
         let applied = Index(self.0.deps.store.applied_index());
         match replica::check_snapshot(&message, self.identity().id, applied) {
@@ -247,6 +259,7 @@ impl Peers {
             Err(SnapshotError::Outdated) => return Err(self.refuse_old(message)),
             Err(SnapshotError::Invalid) => return Err(Rejected::InvalidSnapshot.into()),
         }
+
         if let Err(finding) = self.0.deps.files.database.data_status().admit_snapshot(message.from.0) {
             // A dispute can end by itself, but the leader's log never grows back.
             if finding == replica::Finding::OnlyCopy {
@@ -254,6 +267,7 @@ impl Peers {
             }
             return Err(ReceiveError::Save(CopyError::Suspect.to_string()));
         }
+
         log::info!(
             "receiving database snapshot",
             "local-member-id" = local.clone(),
@@ -269,6 +283,7 @@ impl Peers {
                 "error" = error.to_string()
             );
         })?;
+
         log::info!(
             "received and saved database snapshot",
             "local-member-id" = local.clone(),
@@ -305,6 +320,7 @@ impl Peers {
         let failed = |reason: String| ReceiveError::Save(reason);
         // If the writing task has failed, it returns the error below.
         let _ = to.send(Some(first)).await;
+
         loop {
             let piece = tokio::select! {
                 piece = tokio::time::timeout(STALL_TIMEOUT, client::next_chunk(&mut body)) => piece,
@@ -319,11 +335,12 @@ impl Peers {
                 }
                 Ok(None) => None,
             };
-            let end = piece.is_none();
-            if to.send(piece).await.is_err() || end {
+            let is_last = piece.is_none();
+            if to.send(piece).await.is_err() || is_last {
                 break;
             }
         }
+
         writing.await.unwrap_or_else(|_| Err(failed("the task that writes the database has ended".into())))
     }
 }
@@ -370,7 +387,9 @@ impl Peers {
         let index = message.snapshot.as_ref().map_or(Index(0), |snapshot| snapshot.index);
         let start = Instant::now();
         let saved = run_blocking({
-            let (disk, dir, peers) = (disk.clone(), dir.clone(), self.clone());
+            let disk = disk.clone();
+            let dir = dir.clone();
+            let peers = self.clone();
             move || {
                 let saved = ReceivedDatabase::create(disk, dir, index, rand::random(), announced)
                     .and_then(|database| save(database, chunks, message, peers.metrics()));
@@ -380,6 +399,7 @@ impl Peers {
                 saved
             }
         });
+
         let mut installation = saved.await?;
         let mut result = Ok(installation.size());
         let _guard = installing.lock().await;
@@ -417,7 +437,8 @@ async fn run_blocking<T: Send + 'static>(
 /// Encodes the message that precedes the database, with its length.
 fn encode_head(message: &Message) -> Bytes {
     let encoded = codec::encode_message(message);
-    let mut head = BytesMut::with_capacity(8 + encoded.len());
+
+    let mut head = BytesMut::with_capacity(LENGTH_BYTES + encoded.len());
     head.put_u64(encoded.len() as u64);
     head.put_slice(&encoded);
     head.freeze()
@@ -446,13 +467,14 @@ async fn read_head(body: &mut Incoming) -> Result<(Message, Bytes), ReceiveError
             if len > HEAD_BYTES_MAX {
                 return Err(failed(&"raftsnap: error message too long"));
             }
-            if buffered.len() as u64 - 8 >= len {
+            if (buffered.len() - LENGTH_BYTES) as u64 >= len {
                 let mut all = buffered.freeze();
-                let _ = all.split_to(8);
+                let _ = all.split_to(LENGTH_BYTES);
                 let head = all.split_to(usize::try_from(len).unwrap_or(0));
                 return Ok((codec::decode_message(head).map_err(|error| failed(&error))?, all));
             }
         }
+
         let piece = tokio::time::timeout(STALL_TIMEOUT, client::next_chunk(body)).await;
         match piece.map_err(|_| failed(&"i/o timeout"))? {
             Some(piece) => buffered.extend_from_slice(&piece.map_err(|error| failed(&error))?),
@@ -477,6 +499,7 @@ fn save(
             None => return Err(std::io::ErrorKind::UnexpectedEof.into()),
         }
     }
+
     let start = Instant::now();
     let installation = writer.finish()?.sync(message)?;
     metrics.etcd_snap_db_fsync_duration_seconds.observe_time(start.elapsed());

@@ -64,13 +64,15 @@ impl Error {
 
 /// Keeps a stream of one kind from `peer` open. Returns only if this member was removed from the cluster.
 pub(super) async fn run(peers: Peers, peer: Arc<Peer>, kind: Kind) {
-    let (local, remote) = (peers.identity().id, peer.id);
+    let local = peers.identity().id;
+    let remote = peer.id;
     log::info!(
         "started stream reader with remote peer",
         "stream-reader-type" = kind.name(),
         "local-member-id" = local.to_string(),
         "remote-peer-id" = remote.to_string()
     );
+
     loop {
         let url = peer.url();
         let has_small_segments = peer.needs_small_segments();
@@ -97,12 +99,14 @@ pub(super) async fn run(peers: Peers, peer: Arc<Peer>, kind: Kind) {
                 error
             }
         };
+
         let reason = format!("failed to dial or read {} from peer {remote}: {error}", kind.name());
         peer.observe(&reason, |contact, _| contact.stream_failed(error.problem()));
         if matches!(error, Error::Removed) && has_leader(&peers, &url).await {
             (peers.0.deps.removed)();
             return;
         }
+
         if matches!(error, Error::Client(client::Error::Timeout)) {
             // A lost large packet stalls a stream, or the handshake before it.
             super::link_check::start(&peers, &peer);
@@ -112,8 +116,8 @@ pub(super) async fn run(peers: Peers, peer: Arc<Peer>, kind: Kind) {
     }
 }
 
-/// Returns whether the member at `url` has a leader now. A forgotten machine can remember the removal of an id that a
-/// cluster with the same names has again.
+/// Returns whether the member at `url` has a leader now. A forgotten member of an old cluster may remember the removal of
+/// an id that a new cluster with the same names uses again.
 async fn has_leader(peers: &Peers, url: &str) -> bool {
     // All releases answer this after a linearizable read.
     super::rpc_client::downgrade_enabled(peers.dialer(), &[url.into()], peers.dialer().read_timeout())
@@ -123,7 +127,9 @@ async fn has_leader(peers: &Peers, url: &str) -> bool {
 
 /// Logs that a stream was opened, or that it ended with `error`.
 fn log_stream(kind: Kind, local: MemberId, remote: MemberId, error: Option<&Error>) {
-    let (kind, local, remote) = (kind.name(), local.to_string(), remote.to_string());
+    let kind = kind.name();
+    let local = local.to_string();
+    let remote = remote.to_string();
     match error {
         None => log::info!(
             "established TCP streaming connection with remote peer",
@@ -143,7 +149,8 @@ fn log_stream(kind: Kind, local: MemberId, remote: MemberId, error: Option<&Erro
 
 /// Opens a stream from `peer`. Returns the body of the response, which contains the messages.
 async fn dial(peers: &Peers, peer: &Peer, kind: Kind, url: &str) -> Result<Incoming, Error> {
-    let (own, remote) = (peers.identity(), peer.id);
+    let own = peers.identity();
+    let remote = peer.id;
     let mut request = Request::new(Body::Empty);
     *request.uri_mut() =
         format!("/raft/stream/{}/{}", kind.path(), own.id).parse().map_err(|_| Error::Ended)?;
@@ -151,9 +158,11 @@ async fn dial(peers: &Peers, peer: &Peer, kind: Kind, url: &str) -> Result<Incom
     if let Ok(to) = HeaderValue::from_str(&remote.to_string()) {
         request.headers_mut().insert(identity::RAFT_TO, to);
     }
+
     let timeout = peers.dialer().read_timeout();
     let response = tokio::time::timeout(timeout, peers.dialer_for(peer).send(url, request)).await;
     let response = response.map_err(|_| client::Error::Timeout)??;
+
     match response.status() {
         StatusCode::OK if identity::header_str(response.headers(), identity::SERVER_VERSION).is_empty() => {
             Err(Error::Version)
@@ -197,11 +206,14 @@ fn log_refusal(own: &identity::Identity, remote: MemberId, remote_cluster: &str,
 
 /// Reads messages until the stream ends.
 async fn read(peers: &Peers, peer: &Peer, kind: Kind, mut body: Incoming, has_small_segments: bool) -> Error {
-    let (mut decoder, mut received) = (Decoder::new(kind, peers.identity().id, peer.id), Vec::new());
+    let mut decoder = Decoder::new(kind, peers.identity().id, peer.id);
+    let mut received = Vec::new();
     // The timeout runs in two halves, so that a pause of this process does not pass for silence of the peer.
-    let (half, mut is_second_half) = (peers.dialer().read_timeout() / 2, false);
+    let half = peers.dialer().read_timeout() / 2;
+    let mut is_second_half = false;
     // Unlike a new timer, a later deadline does not touch the runtime.
     let mut silence = std::pin::pin!(tokio::time::sleep(half));
+
     loop {
         let piece = tokio::select! {
             biased;
@@ -212,14 +224,17 @@ async fn read(peers: &Peers, peer: &Peer, kind: Kind, mut body: Incoming, has_sm
             },
             () = &mut silence => None,
         };
+
         let now = tokio::time::Instant::now();
         silence.as_mut().reset(now + half);
-        let is_over = std::mem::replace(&mut is_second_half, piece.is_none());
+        let was_second_half = is_second_half;
+        is_second_half = piece.is_none();
         let piece = match piece {
             Some(piece) => piece,
-            None if is_over => return client::Error::Timeout.into(),
+            None if was_second_half => return client::Error::Timeout.into(),
             None => continue,
         };
+
         peer.observe(&"", |contact, now| {
             contact.received_parts += u64::from(piece.len() >= node::LARGE_BYTES);
             contact.hear(now);
@@ -227,6 +242,7 @@ async fn read(peers: &Peers, peer: &Peer, kind: Kind, mut body: Incoming, has_sm
         peer.received_bytes.add(piece.len() as u64);
         decoder.push_copy(&piece);
         drop(piece);
+
         let malformed = loop {
             match decoder.next_message() {
                 Ok(Some(message)) => received.push(message),
@@ -238,7 +254,9 @@ async fn read(peers: &Peers, peer: &Peer, kind: Kind, mut body: Incoming, has_sm
         if let Some(error) = malformed {
             return error.into();
         }
-        // Raft repeats the appends that are lost with their stream. Nobody would repeat the proposals of the other one.
+
+        // Only the msgapp stream is reopened. Raft repeats the appends that are lost with it, but nobody would repeat the
+        // proposals of the message stream.
         if has_small_segments && kind == Kind::MsgApp && !peer.needs_small_segments() {
             return Error::Widened;
         }

@@ -69,13 +69,15 @@ async fn write(peers: Peers, request: StreamRequest, head: Response<()>, socket:
     }
     // Waiting proposals can take this stream, although an earlier request still hangs.
     peer.lanes[link::Lane::Proposals as usize].notify_one();
+
     log::info!(
         "set message encoder",
         "from" = peers.identity().id.to_string(),
         "to" = peer.id.to_string(),
         "stream-type" = kind.name()
     );
-    log_stream(&peer, &peers, kind, false);
+    log_established(&peer, &peers, kind);
+
     let writer = Arc::new(Mutex::new(Writer {
         peers,
         peer: peer.clone(),
@@ -92,6 +94,7 @@ async fn write(peers: Peers, request: StreamRequest, head: Response<()>, socket:
     if let Some((.., handle)) = peer.link.lock().writers(kind).find(|(number, ..)| *number == stream) {
         handle.sink = Some(Arc::<Mutex<Writer>>::downgrade(&writer));
     }
+
     let mut keep_alives = tokio::time::interval(KEEP_ALIVE_INTERVAL);
     keep_alives.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let serving = std::future::poll_fn(|cx| {
@@ -119,20 +122,22 @@ fn encode_head(head: &Response<()>) -> Vec<u8> {
     out
 }
 
-fn log_stream(peer: &Peer, peers: &Peers, kind: Kind, is_lost: bool) {
-    let (kind, local, remote) = (kind.name(), peers.identity().id.to_string(), peer.id.to_string());
-    if is_lost {
-        let what = "lost TCP streaming connection with remote peer";
-        log::warning!(
-            what,
-            "stream-writer-type" = kind,
-            "local-member-id" = local,
-            "remote-peer-id" = remote
-        );
-    } else {
-        let what = "established TCP streaming connection with remote peer";
-        log::info!(what, "stream-writer-type" = kind, "local-member-id" = local, "remote-peer-id" = remote);
-    }
+fn log_established(peer: &Peer, peers: &Peers, kind: Kind) {
+    log::info!(
+        "established TCP streaming connection with remote peer",
+        "stream-writer-type" = kind.name(),
+        "local-member-id" = peers.identity().id.to_string(),
+        "remote-peer-id" = peer.id.to_string()
+    );
+}
+
+fn log_lost(peer: &Peer, peers: &Peers, kind: Kind) {
+    log::warning!(
+        "lost TCP streaming connection with remote peer",
+        "stream-writer-type" = kind.name(),
+        "local-member-id" = peers.identity().id.to_string(),
+        "remote-peer-id" = peer.id.to_string()
+    );
 }
 
 impl Writer {
@@ -183,6 +188,7 @@ impl Writer {
         for message in self.taken.drain(..) {
             self.encoder.put(&message, &mut self.pieces);
         }
+
         if self.pieces.is_empty() && is_open {
             return Poll::Pending;
         }
@@ -203,11 +209,12 @@ impl Writer {
 
 impl Sink for Mutex<Writer> {
     fn write_now(&self, task: &Waker) {
-        // The task meets an error or the end again.
-        if self
-            .try_lock()
-            .is_none_or(|mut writer| writer.poll_write(&mut Context::from_waker(task)).is_ready())
-        {
+        // The task is woken if the writer is busy, or to meet the error or the end of the stream itself.
+        let needs_task = match self.try_lock() {
+            Some(mut writer) => writer.poll_write(&mut Context::from_waker(task)).is_ready(),
+            None => true,
+        };
+        if needs_task {
             task.wake_by_ref();
         }
     }
@@ -221,7 +228,7 @@ impl Drop for Writer {
             if lost || !self.output.is_empty() {
                 self.peers.report_unreachable(self.peer.id);
             }
-            log_stream(&self.peer, &self.peers, self.kind, true);
+            log_lost(&self.peer, &self.peers, self.kind);
         }
     }
 }

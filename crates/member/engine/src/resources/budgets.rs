@@ -39,6 +39,7 @@ impl Budgets {
         const ENTRY_BYTES: usize = 2048;
         self.backlog / ENTRY_BYTES
     }
+
     /// Returns the budgets for the settings after [`super::resolve`].
     pub fn new(config: &Config) -> Budgets {
         let limit = u64::try_from(config.memory_limit_bytes).ok().filter(|bytes| *bytes > 0);
@@ -48,9 +49,11 @@ impl Budgets {
             let share = limit.unwrap_or(u64::MAX).min(FULL_LIMIT_BYTES) * full_mib / (FULL_LIMIT_BYTES / MIB);
             to_usize(share.max(floor).min(full_mib * MIB))
         };
+
         // An operator who asks for more entries gets them.
         let is_raised = config.snapshot_catchup_entries > Config::default().snapshot_catchup_entries;
         let log_max = (!is_raised).then_some(64 * MIB);
+
         Budgets {
             client_connections: shrink(512, floor),
             // Other members may have more memory, and then send more at a time.

@@ -6,6 +6,11 @@ use node::{Ailment, DiskLimits};
 
 use super::Stats;
 
+/// A commit that does not write counts as blocked after this multiple of [`DiskLimits::hung_commit`].
+const BLOCKED_COMMIT_FACTOR: u32 = 3;
+/// A commit that does not write counts as a hung disk after this multiple of [`DiskLimits::hung_commit`].
+const HUNG_COMMIT_FACTOR: u32 = 4;
+
 /// The kind of a fault. The last five concern one peer.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Cause {
@@ -119,11 +124,11 @@ impl From<Ailment> for Cause {
 }
 
 impl Stats {
-    /// Returns a number that stays the same while a commit waits for the disk. One that only lacks CPU has none.
+    /// Returns a number that stays the same while a commit waits for the disk. Returns `None` if it only waits for a CPU.
     pub fn blocked_commit(&self, election_timeout: Duration) -> Option<u64> {
         let DiskLimits { hung_commit, .. } = DiskLimits::new(election_timeout);
         // A read can hang too.
-        let is_overdue = self.backend_commits.running() > Some(3 * hung_commit);
+        let is_overdue = self.backend_commits.running() > Some(BLOCKED_COMMIT_FACTOR * hung_commit);
         self.backend_commits
             .running_number()
             .filter(|_| is_overdue || self.backend_writes.running().is_some())
@@ -133,13 +138,15 @@ impl Stats {
     pub fn disk_fault(&self, election_ms: u64) -> Option<Cause> {
         let DiskLimits { hung_sync, hung_commit, slow_sync, period } =
             DiskLimits::new(Duration::from_millis(election_ms));
+
         // Before it writes, a large commit reads and computes for long on a healthy disk too.
         if self.wal_syncs.running() > Some(hung_sync)
             || self.backend_writes.running() > Some(hung_commit)
-            || self.backend_commits.running() > Some(4 * hung_commit)
+            || self.backend_commits.running() > Some(HUNG_COMMIT_FACTOR * hung_commit)
         {
             return Some(Cause::HungDisk);
         }
+
         let syncs = self.wal_syncs.within(period, Instant::now());
         let is_slow = syncs.total > hung_sync.max(slow_sync * syncs.count);
         (is_slow && self.wal_syncs.last() > Some(slow_sync)).then_some(Cause::SlowDisk)

@@ -22,15 +22,16 @@ impl CommitSampler {
 
     /// Must be called for each output of the node.
     pub fn observe(&mut self, raft: &Raft, timer: &SyncTimer) {
-        if let Some((_, start)) =
-            self.running.take_if(|(index, _)| raft.committed() >= raft.last_index().min(*index))
-        {
+        let finished = self.running.take_if(|(index, _)| raft.committed() >= raft.last_index().min(*index));
+        if let Some((_, start)) = finished {
             timer.record(start, Instant::now());
         }
+
         if self.samples < SAMPLES_MAX && self.running.is_none() && raft.last_index() > raft.committed() {
             let now = Instant::now();
             timer.begin(now);
-            (self.running, self.samples) = (Some((raft.last_index(), now)), self.samples + 1);
+            self.running = Some((raft.last_index(), now));
+            self.samples += 1;
         }
     }
 }

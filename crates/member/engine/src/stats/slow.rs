@@ -48,6 +48,7 @@ impl Stats {
         let content = decoded.map(|request| request.summary()).filter(|text| !text.is_empty());
         let request =
             format!("index:{} size:{} {}", entry.index, entry.data.len(), content.as_deref().unwrap_or(kind));
+
         let response = match result {
             Some(Ok(Response::Put(put))) => Ok(format!("size:{}", put.encoded_len())),
             Some(Ok(Response::DeleteRange(delete))) => Ok(delete.summary()),
@@ -79,7 +80,9 @@ impl Stats {
             "request" = request,
             "response" = response.as_deref().unwrap_or_default()
         );
-        line.fields.extend(response.err().map(|error| ("error".into(), error.into())));
+        if let Err(error) = response {
+            line.fields.push(("error".into(), error.into()));
+        }
         log::write(&line);
     }
 

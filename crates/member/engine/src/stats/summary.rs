@@ -10,6 +10,8 @@ use proto::etcdserverpb::response_op::Response;
 const KEY_BYTES_MAX: usize = 512;
 /// A list of operations ends once its text has this length.
 const LIST_BYTES_MAX: usize = 2048;
+/// Levels of nested txns that are shown.
+const TXN_DEPTH_MAX: u32 = 2;
 
 /// A message that can be logged.
 pub trait Summary {
@@ -132,7 +134,7 @@ fn txn_summary(txn: &pb::TxnRequest, depth: u32) -> String {
 
 impl Summary for pb::TxnRequest {
     fn summary(&self) -> String {
-        txn_summary(self, 2)
+        txn_summary(self, TXN_DEPTH_MAX)
     }
 
     fn operation_count(&self) -> u64 {

@@ -72,10 +72,13 @@ impl SyncTimer {
     /// Records a sync that has ended, and returns its duration.
     pub fn record(&self, start: Instant, end: Instant) -> Duration {
         let took = end - start;
-        let [above_10_ms, above_25_ms] = [10, 25].map(|ms| u32::from(took > Duration::from_millis(ms)));
+        let above_10_ms = u32::from(took > Duration::from_millis(10));
+        let above_25_ms = u32::from(took > Duration::from_millis(25));
         let sync = Durations { count: 1, total: took, max: took, above_10_ms, above_25_ms };
+
         let mut state = self.0.lock();
-        (state.running_since, state.last) = (None, Some(took));
+        state.running_since = None;
+        state.last = Some(took);
         state.ended += 1;
         state.total += took;
         match state.recent.back_mut() {

@@ -28,6 +28,7 @@ pub async fn run(engine: Arc<Engine>) {
         log::info!("skipping initial election tick advance", "election-ticks" = election_ticks);
         return;
     }
+
     log::info!("starting initial election tick advance", "election-ticks" = election_ticks);
     let connected = async {
         while active_peers(&engine) <= 1 {
@@ -37,6 +38,7 @@ pub async fn run(engine: Arc<Engine>) {
     if tokio::time::timeout(CONNECT_TIMEOUT, connected).await.is_err() {
         return;
     }
+
     let ticks = election_ticks.saturating_sub(TICKS_LEFT);
     log::info!(
         "initialized peer connections; fast-forwarding election ticks",
@@ -47,6 +49,7 @@ pub async fn run(engine: Arc<Engine>) {
         "election-timeout" = Duration::from_millis(engine.config().election_ms),
         "active-remote-members" = active_peers(&engine)
     );
+
     // The timeout has been running since the start, so the ticks could end it before a leader is heard.
     tokio::time::sleep(engine.config().tick() * (TICKS_LEFT + 1)).await;
     if engine.leadership().has_leader() {

@@ -35,6 +35,7 @@ pub async fn run(engine: Arc<Engine>) {
     loop {
         let config = engine.config().clone();
         let Some(found) = engine.background().run(move || renew_and_list(&config)).await else { return };
+
         for certificate in &found {
             report(engine.stats(), certificate, SystemTime::now(), &mut reported);
         }
@@ -48,7 +49,8 @@ pub async fn run(engine: Arc<Engine>) {
 
 /// Renews self-signed certificates that have expired, and returns the expiry of each configured certificate.
 fn renew_and_list(config: &Config) -> Vec<Expiry> {
-    let (dir, years) = (Path::new(&config.data_dir).join("fixtures"), config.self_signed_cert_validity_years);
+    let dir = Path::new(&config.data_dir).join("fixtures");
+    let years = config.self_signed_cert_validity_years;
     let generated = [
         (config.client_auto_tls, "client", listeners::client_urls(config)),
         (config.peer_auto_tls, "peer", config.listen_peer_urls.clone()),
@@ -58,6 +60,7 @@ fn renew_and_list(config: &Config) -> Vec<Expiry> {
             log::warning!("cannot generate cert", "error" = error.to_string());
         }
     }
+
     let mut found = [&config.client_tls, &config.peer_tls].map(tls::certificate_expiries).concat();
     found.sort_by(|a, b| a.path.cmp(&b.path));
     found.dedup();
@@ -69,15 +72,17 @@ fn report(stats: &Stats, certificate: &Expiry, now: SystemTime, reported: &mut H
     let Expiry { path, not_after } = certificate;
     let left = seconds_left(certificate, now);
     stats.metrics.etcd_tls_certificate_expiry_seconds.with(&[path]).set(left);
-    if left > EXPIRES_SOON.as_secs_f64()
-        || reported.get(path).is_some_and(|reported| reported.elapsed() < REPORT_INTERVAL)
-    {
+
+    let was_reported = reported.get(path).is_some_and(|at| at.elapsed() < REPORT_INTERVAL);
+    if left > EXPIRES_SOON.as_secs_f64() || was_reported {
         return;
     }
+
     reported.insert(path.clone(), Instant::now());
-    let text = match left > 0.0 {
-        true => "certificate expires soon; replace the file (no restart required)",
-        false => "certificate has expired; replace the file (no restart required)",
+    let text = if left > 0.0 {
+        "certificate expires soon; replace the file (no restart required)"
+    } else {
+        "certificate has expired; replace the file (no restart required)"
     };
     log::warning!(text, "path" = path, "not-after" = golang::timestamp(*not_after));
 }

@@ -38,8 +38,9 @@ async fn compact_regularly<S: Span>(
     let now_ms = || u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
     let mut clock = replica::AutoCompaction::new(retain, 0, engine.store().revision());
     let pause = Duration::from_millis(clock.interval_ms());
-    // Log lines of etcd, and the name of their field for the retention.
-    let ([starting, completed, failed], retained) = match retain {
+
+    // The texts of etcd's log lines, and the name and value of their field for the retention.
+    let ([starting, completed, failed], (retention_name, retention)) = match retain {
         RetainedRevisions::Period(ms) => (
             [
                 "starting auto periodic compaction",
@@ -58,15 +59,17 @@ async fn compact_regularly<S: Span>(
         ),
     };
     let write = |mut line: log::Line| {
-        line.fields.insert(1, (retained.0.into(), retained.1.clone()));
+        line.fields.insert(1, (retention_name.into(), retention.clone()));
         log::write(&line);
     };
+
     loop {
         tokio::time::sleep(pause).await;
         let is_leader = engine.leadership().is_leader();
         let Some(revision) = clock.due_revision(now_ms(), engine.store().revision(), is_leader) else {
             continue;
         };
+
         write(log::line!(Info, logger: "", starting, "revision" = revision));
         let start = Instant::now();
         match compact(engine, begin_span, revision).await {
@@ -100,9 +103,8 @@ pub async fn compact<S: Span>(
 ) -> Result<(), Status> {
     let request = pb::CompactionRequest { revision, physical: false };
     match engine.propose_in(&begin_span(&request), &Default::default(), Field::Compaction, &request).await {
-        Ok(_) => {}
-        Err(status) if status == status::COMPACTED => {}
-        Err(status) => return Err(status),
+        Ok(_) => Ok(()),
+        Err(status) if status == status::COMPACTED => Ok(()),
+        Err(status) => Err(status),
     }
-    Ok(())
 }

@@ -15,7 +15,8 @@ const LOST_QUORUM_TIMEOUTS: u32 = 3;
 
 /// Returns whether this member advertises other peer URLs than the cluster has stored for it.
 pub fn has_other_peer_urls(engine: &Engine) -> bool {
-    let (members, advertised) = (engine.store().members(), &engine.peers().identity().urls);
+    let members = engine.store().members();
+    let advertised = &engine.peers().identity().urls;
     engine.config().has_own_peer_urls()
         && members.list.get(&engine.id()).is_some_and(|own| !bootstrap::same_urls(&own.peer_urls, advertised))
 }
@@ -27,6 +28,7 @@ async fn is_unexpectedly_alone(engine: &Engine) -> bool {
     if !lists_others || config.force_new_cluster || !config.members_file.is_empty() {
         return false;
     }
+
     // A first start applies its members one by one, but elects no leader before it has all.
     let is_alone = || engine.store().members().list.keys().eq([&engine.id()]);
     while is_alone() && !engine.leadership().has_leader() && !engine.is_stopping() {
@@ -55,6 +57,7 @@ pub async fn run(engine: Arc<Engine>) {
             )
         );
     }
+
     let patience = Duration::from_millis(config.election_ms) * LOST_QUORUM_TIMEOUTS;
     let mut next_warning = Instant::now() + patience;
     while (config.force_new_cluster || config.update_peer_urls) && !engine.is_stopping() {
@@ -75,20 +78,24 @@ pub async fn run(engine: Arc<Engine>) {
     }
 }
 
+/// Proposes the current peer URLs of each member whose stored ones differ.
 async fn store_urls(engine: &Engine) {
-    let (members, peers) = (engine.store().members(), engine.peers());
+    let members = engine.store().members();
+    let peers = engine.peers();
     for &store::Member { id, peer_urls: ref stored, .. } in members.list.values() {
         let urls =
             if id == engine.id() { Some(peers.identity().urls.clone()) } else { peers.confirmed_urls(id) };
         let Some(mut peer_urls) = urls.filter(|urls| !bootstrap::same_urls(urls, stored)) else { continue };
-        // If members have exchanged their addresses, one must first make way.
-        if members
+
+        // If members have exchanged their addresses, one of them first gets a placeholder.
+        let is_taken = members
             .list
             .values()
-            .any(|other| other.id != id && other.peer_urls.iter().any(|url| peer_urls.contains(url)))
-        {
+            .any(|other| other.id != id && other.peer_urls.iter().any(|url| peer_urls.contains(url)));
+        if is_taken {
             peer_urls = vec![format!("http://{id:x}.moving.invalid:2380")];
         }
+
         let updated = store::Member { id, peer_urls, ..Default::default() };
         // After a failure, the next round tries again.
         if updated.peer_urls != *stored

@@ -34,27 +34,32 @@ pub async fn run<S: Span + 'static>(engine: Arc<Engine>, begin_span: impl Fn(&pb
             // Behind a slow disk, rounds would otherwise pile up and then be applied at once.
             drop(slots.acquire_many(PARALLEL as u32).await);
         }
+
         let term = engine.leadership().soft_state().term;
         let Some(due) = engine.leases().collect_due(term, engine.store()) else { continue };
         // This also waits until the committed revocations are applied.
         if engine.linearize().await.is_err() {
             continue;
         }
+
         let applied = Index(engine.applied().index());
         let confirmed = engine.leases().confirm(due, engine.leadership().soft_state().term, applied);
         let Some(mut due) = confirmed else { continue };
         engine.stats().metrics.etcd_debugging_server_lease_expired_total.add(due.expired.len() as u64);
+
         if let Some((request, precondition)) = due.checkpoints.take() {
             // If this fails, the next leader gives the leases more time (docs/decisions/0026).
             let _ = engine
                 .propose_as_leader(precondition, &(), &AuthInfo::default(), Field::LeaseCheckpoint, &request)
                 .await;
         }
+
         for &id in &due.expired {
             let Ok(slot) = slots.clone().acquire_owned().await else { return };
             let applied = Index(engine.applied().index());
             let Some(precondition) = engine.leases().revocation(&due, id, applied) else { continue };
-            let (engine, span) = (engine.clone(), begin_span(&pb::LeaseRevokeRequest { id }));
+            let engine = engine.clone();
+            let span = begin_span(&pb::LeaseRevokeRequest { id });
             tokio::spawn(async move {
                 revoke(&engine, span, id, precondition).await;
                 drop(slot);

@@ -22,7 +22,9 @@ pub async fn run(engine: Arc<Engine>) {
         }),
     };
     let attributes_text = format!("{{Name:{} ClientURLs:[{}]}}", engine.config().name, urls.join(" "));
-    let (anonymous, mut restores) = (AuthInfo::default(), engine.applied().subscribe_restores());
+
+    let anonymous = AuthInfo::default();
+    let mut restores = engine.applied().subscribe_restores();
     loop {
         let result = tokio::select! {
             biased;

@@ -1,4 +1,4 @@
-//! Warns of Go members that check transactions otherwise than this member, for example after their security update.
+//! Warns of Go members that check transactions differently from this member, for example after their security update.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -146,6 +146,7 @@ fn read_password(config: &Config) -> Result<String, StartError> {
             parse_password(&config.root_password).map_err(|reason| format!("--root-password: {reason}"))?
         );
     }
+
     let text = std::fs::read_to_string(path)
         .map_err(golang::OpError::file("cannot read --root-password-file", path))?;
     Ok(parse_password(&text).map_err(|reason| format!("--root-password-file {path}: {reason}"))?)

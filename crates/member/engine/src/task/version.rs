@@ -44,7 +44,9 @@ pub async fn run(engine: Arc<Engine>) {
 /// Logs the cluster version if it has changed, and updates `known`.
 fn log_cluster_version(engine: &Engine, known: &mut Option<Version>, version: Option<Version>) {
     let Some(version) = version.filter(|_| version != *known) else { return };
-    let (cluster_id, id) = (hex(engine.cluster_id()), hex(engine.id()));
+    let cluster_id = hex(engine.cluster_id());
+    let id = hex(engine.id());
+
     match known.replace(version) {
         None => log::info!(
             "set initial cluster version",
@@ -110,6 +112,7 @@ fn next_cluster_version(members: &Members, lowest: Option<Version>) -> Option<Ve
 async fn update_cluster_version(engine: &Engine) {
     let members = engine.store().members();
     let Some(version) = next_cluster_version(&members, lowest_server(engine, &members).await) else { return };
+
     match members.cluster_version {
         None => {
             log::info!("setting up initial cluster version using v3 API", "cluster-version" = version.short())
@@ -118,6 +121,7 @@ async fn update_cluster_version(engine: &Engine) {
             log::info!("updating cluster version using v3 API", "from" = from.short(), "to" = version.short())
         }
     }
+
     let request = pb::ClusterVersionSetRequest { ver: version.to_string() };
     if let Err(status) = engine.propose(&Default::default(), Field::ClusterVersionSet, &request).await {
         log::warning!("failed to update cluster version", "error" = status.message.as_ref());
@@ -126,7 +130,8 @@ async fn update_cluster_version(engine: &Engine) {
 
 /// Updates the storage version in the database to the cluster version.
 async fn migrate(engine: &Engine) {
-    let (cluster, storage) = (engine.store().members().cluster_version, engine.store().storage_version());
+    let cluster = engine.store().members().cluster_version;
+    let storage = engine.store().storage_version();
     // etcd 3.5 can read all entries in the WAL, so the WAL permits any storage version from 3.5 on.
     let done = engine.with_store(|store| store.migrate_storage(Version::V3_5)).await;
     match done {
@@ -157,6 +162,7 @@ async fn finish_downgrade(engine: &Engine) {
     if target.is_none() || server_versions(engine, &members).await.iter().any(|version| *version != target) {
         return;
     }
+
     log::info!(
         "The server is ready to downgrade",
         "target-version" = members.downgrade.target_version.clone(),

@@ -37,7 +37,7 @@ pub struct Apply {
     pub cluster_id: u64,
     /// Applies entries.
     pub applier: Applier,
-    /// How far the WAL has come.
+    /// The index up to which the WAL is synced.
     pub synced: replica::SyncedIndex,
     /// The raft thread.
     pub raft: Sender<jobs::Raft>,
@@ -108,7 +108,9 @@ pub struct State {
 /// Runs the apply thread until it receives [`ControlJob::Stop`].
 pub fn run(apply: Arc<Mutex<Apply>>, work: Receiver<jobs::Apply>) {
     apply.lock().open_compaction_log();
-    let (mut jobs, mut turns) = (Vec::new(), super::turns::Turns::new());
+    let mut jobs = Vec::new();
+    let mut turns = super::turns::Turns::new();
+
     loop {
         let mut locked = apply.lock();
         let must_stop = locked.unless_failed(|apply| {
@@ -126,10 +128,12 @@ pub fn run(apply: Arc<Mutex<Apply>>, work: Receiver<jobs::Apply>) {
         if must_stop.unwrap_or(true) {
             return;
         }
+
         let next_step = locked.pace.wake_at().map(|at| locked.epoch + at);
         let has_due_jobs = locked.state.deferred.is_due(locked.applier.store());
         let wake_at = next_step.into_iter().chain(locked.state.interval_end).min();
         drop(locked);
+
         if has_due_jobs || next_step.is_some_and(|at| at <= Instant::now()) {
             turns.give_way();
             work.take_now(&mut jobs);
@@ -163,14 +167,15 @@ impl Apply {
 
     /// Processes jobs, then passes on all results. Returns whether the thread must end.
     fn round(&mut self, jobs: impl IntoIterator<Item = jobs::Apply>) -> Result<bool, Fatal> {
-        let mut stop = false;
+        let mut must_stop = false;
         for job in jobs {
-            stop |= matches!(job, jobs::Apply::Step(ApplyJob::Control(ControlJob::Stop)));
+            must_stop |= matches!(job, jobs::Apply::Step(ApplyJob::Control(ControlJob::Stop)));
             let job = match job {
                 jobs::Apply::Step(job) => self.state.deferred.admit(job).map(jobs::Apply::Step),
                 other => Some(other),
             };
             let Some(job) = job else { continue };
+
             if !self.wait_for_log(&job)? {
                 return Ok(true);
             }
@@ -188,9 +193,10 @@ impl Apply {
                 jobs::Apply::Wake => {}
             }
         }
+
         self.dispatch_results();
         self.dispatch_buffer()?;
-        Ok(stop)
+        Ok(must_stop)
     }
 
     /// Waits until the WAL has all that the job may commit. Returns false if the member has failed meanwhile.
@@ -235,7 +241,9 @@ impl Apply {
             let applied = self.applier.apply(next, |id| self.waiters.remove(id))?;
             let start = std::mem::replace(&mut now, Instant::now());
             self.observe(next.entry, applied.outcome(), now.duration_since(start));
-            applied.token_changes().iter().for_each(|change| (self.on_token_change)(change));
+            for change in applied.token_changes() {
+                (self.on_token_change)(change);
+            }
             self.state.results.add(applied).for_each(|update| self.leases.update(update));
         }
         Ok(())
@@ -261,6 +269,7 @@ impl Apply {
                 outcome.result.as_ref().err()
             }
         };
+
         if let Some(error @ ApplyError::InvalidEntry(_)) = error {
             // If the entry was garbled on its way, the others have executed it.
             self.applier.database().request_comparison();
@@ -271,9 +280,12 @@ impl Apply {
                 "error" = error.to_string()
             );
         }
+
         if took > self.warn_after {
-            let result =
-                if let EntryOutcome::Request(outcome) = outcome { Some(&outcome.result) } else { None };
+            let result = match outcome {
+                EntryOutcome::Request(outcome) => Some(&outcome.result),
+                EntryOutcome::ConfChange(_) => None,
+            };
             self.stats.log_slow_apply(took, self.warn_after, entry, result);
         }
     }
@@ -296,7 +308,7 @@ impl Apply {
         self.state.compaction_log = CompactionLog::open(&self.applier.store().reader());
     }
 
-    /// Gives compactions their turn after a round of this length.
+    /// Runs the steps of a compaction that are due, after a round of jobs that took `round`.
     fn compact(&mut self, round: Duration) -> Result<(), Fatal> {
         if self.pace.next_step().is_none() {
             return Ok(());
@@ -304,6 +316,7 @@ impl Apply {
         if self.is_compaction_awaited() {
             self.pace.hurry(self.epoch.elapsed());
         }
+
         self.pace.begin_turn(round, self.epoch.elapsed());
         while let Some(budget) = self.pace.due_budget(self.epoch.elapsed()) {
             let progress = self.compact_step(budget)?;
@@ -325,7 +338,8 @@ impl Apply {
         let store = self.applier.store().reader();
         self.state.compaction_log.before_step(&store);
         let progress = self.applier.compact(budget, |read| {
-            let (jobs, failure) = (self.jobs.clone(), self.failure.clone());
+            let jobs = self.jobs.clone();
+            let failure = self.failure.clone();
             self.background.spawn(move || {
                 let _guard = failure.on_panic("background");
                 read.run();
@@ -333,6 +347,7 @@ impl Apply {
             });
         })?;
         self.state.compaction_log.after_step(&store);
+
         let records = self.applier.store().maintenance_step_records();
         self.pace.record_step(progress, records, start.duration_since(self.epoch), self.epoch.elapsed());
         self.state.deferred.record_step(progress);
@@ -425,14 +440,18 @@ impl Apply {
         for snapshot in output.snapshots {
             let _ = self.snap.push(FileJob::Save(snapshot));
         }
-        self.state.flushes.drain(..output.flushed).for_each(|flushed| flushed());
+        for on_flushed in self.state.flushes.drain(..output.flushed) {
+            on_flushed();
+        }
         Ok(())
     }
 
     /// Replaces the store with a snapshot from the leader.
     fn restore(&mut self, snapshot: Snapshot) -> Result<(), Fatal> {
-        let (before, start) = (self.applier.index().0, Instant::now());
-        let (index, term) = (snapshot.index.0, snapshot.term.0);
+        let before = self.applier.index().0;
+        let start = Instant::now();
+        let index = snapshot.index.0;
+        let term = snapshot.term.0;
         let log_progress = |what: &'static str| {
             log::info!(
                 what,
@@ -442,6 +461,7 @@ impl Apply {
                 "incoming-leader-snapshot-term" = term
             );
         };
+
         log_progress("applying snapshot");
         let stats = self.stats.clone();
         let metrics = &stats.metrics;
@@ -450,6 +470,7 @@ impl Apply {
         if store::v2::has_keys(&snapshot.data) {
             warn_of_v2_keys("snapshot of the leader");
         }
+
         self.step(ControlJob::Restore(snapshot).into())?;
         self.open_compaction_log();
         metrics.etcd_debugging_mvcc_keys_total.set_int(key_count(&self.applier.store().reader()));

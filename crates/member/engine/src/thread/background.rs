@@ -21,7 +21,7 @@ use grpc::listener::Remote;
 
 use crate::gate::Gate;
 
-/// What any work costs. The value is large, so that the gate can divide it into shares.
+/// The cost of any work in the gate. The value is large, so that the gate can divide it into shares.
 const SLOT: Demand = Demand { cost: 1 << 16, bytes: 0 };
 /// Nice value of the threads. With 5, a busy thread gets a third of the CPU time that a busy event loop gets. A higher
 /// value could delay hashes until the members that requested them time out.
@@ -103,6 +103,7 @@ impl Background {
         pool.reserve_thread()?;
         let foreground = Pool::new("password", || {});
         foreground.reserve_thread()?;
+
         let cpus = crate::resources::cpus();
         let limit = |slots: usize| WorkLimit::new(slots.max(SLOTS_MIN));
         Ok(Background {
@@ -193,8 +194,10 @@ impl WorkLimit {
                 Some(semaphore) => Some(semaphore.acquire_owned().await.ok()?),
                 None => None,
             };
-            if let Err(ticket) = slots.enter(flow, SLOT) {
-                ticket.wait().await.then_some(())?;
+            if let Err(ticket) = slots.enter(flow, SLOT)
+                && !ticket.wait().await
+            {
+                return None;
             }
             Some(Place { slots, _of_connection: connection })
         })

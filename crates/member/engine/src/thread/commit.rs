@@ -27,9 +27,10 @@ pub fn run(
         for job in taken.drain(..) {
             match job {
                 jobs::Commit::Sealed(SealedBuffer { number, index }) => {
-                    if !synced::wait(synced, index, failure)
-                        || commit(&committer, synced, stats, failure).is_none()
-                    {
+                    if !synced::wait(synced, index, failure) {
+                        return;
+                    }
+                    if commit(&committer, synced, stats, failure).is_none() {
                         return;
                     }
                     let _ = apply.push(jobs::Apply::Step(ControlJob::Committed(number).into()));
@@ -38,6 +39,7 @@ pub fn run(
                 jobs::Commit::Stop => return,
             }
         }
+
         if next_step.is_some_and(|at| Instant::now() >= at) {
             // Pause for as long as the step took, so that the disk is free for the WAL half of the time.
             let took = if committer.is_defragmenting() {
@@ -61,6 +63,7 @@ fn commit(
     if failure.is_set() {
         return None;
     }
+
     let had_outline = committer.has_outline();
     let mut times = CommitTimes::start(stats);
     let mut phase_done = |phase| {
@@ -71,7 +74,11 @@ fn commit(
     };
     let committed = stats.backend_commits.measure(|| committer.commit_up_to(synced.get().0, &mut phase_done));
     stats.backend_writes.set_idle();
-    committed.inspect_err(|error| failure.set("failed to commit to the backend", error)).ok()?;
+    if let Err(error) = &committed {
+        failure.set("failed to commit to the backend", error);
+        return None;
+    }
+
     if had_outline && !committer.has_outline() {
         log::info!(
             "the database has no outline for now, so a start would read all of it",

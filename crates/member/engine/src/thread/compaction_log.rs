@@ -50,7 +50,8 @@ impl CompactionLog {
 }
 
 fn log_finished(store: &StoreReader, done: FinishedCompaction, took: Duration) {
-    let (size, in_use) = (store.size_bytes(), store.size_in_use_bytes());
+    let size = store.size_bytes();
+    let in_use = store.size_in_use_bytes();
     log::info!(
         "finished scheduled compaction",
         "compact-revision" = done.revision,

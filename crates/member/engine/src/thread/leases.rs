@@ -50,6 +50,7 @@ impl Leases {
             }
             _ => {}
         }
+
         let ends_lease =
             matches!(update, LeaseUpdate::Changed(LeaseChange::Revoked { .. }) | LeaseUpdate::Stopped);
         self.0.lessor.lock().update(self.now_ms(), update);

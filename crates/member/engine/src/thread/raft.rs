@@ -136,7 +136,7 @@ pub struct Raft {
     pub leadership: Arc<Leadership>,
     /// The lease clock.
     pub leases: Leases,
-    /// Tells the size of the database.
+    /// Provides the size of the database.
     pub reader: store::StoreReader,
     /// The metrics of the member.
     pub stats: Arc<Stats>,
@@ -158,6 +158,7 @@ pub struct RaftHandle {
 pub fn run(handle: &RaftHandle, mut raft: Raft, jobs: Receiver<jobs::Raft>) {
     let tick = raft.tick;
     let mut next_tick = Instant::now() + tick;
+
     raft.dispatch_all();
     log_start(&raft.consensus.node().status());
     for _ in 0..raft.initial_ticks {
@@ -165,13 +166,16 @@ pub fn run(handle: &RaftHandle, mut raft: Raft, jobs: Receiver<jobs::Raft>) {
     }
     raft.dispatch_all();
     let mut sleep = raft.consensus.permitted_sleep();
+
     *handle.raft.lock() = Some(raft);
     let mut taken = Vec::new();
+
     loop {
         jobs.take_with_sleep(sleep, &mut taken, Some(next_tick));
         let mut held = handle.raft.lock();
         let Some(raft) = held.as_mut() else { return };
         let now = Instant::now();
+
         if now >= next_tick {
             if now > next_tick + tick && raft.leadership.is_leader() {
                 report_late_heartbeat(
@@ -181,19 +185,14 @@ pub fn run(handle: &RaftHandle, mut raft: Raft, jobs: Receiver<jobs::Raft>) {
                     now - next_tick - tick,
                 );
             }
-            raft.consensus.step(Input::DatabaseSize { bytes: raft.reader.size_bytes() });
-            raft.consensus
-                .step(Input::Committing { commit: raft.stats.blocked_commit(raft.election_timeout) });
-            let parts = raft.outbox.received_parts(raft.leadership.soft_state().leader);
-            raft.consensus.step(Input::Receiving { parts });
-            raft.consensus.step(Input::Tick);
-            raft.commits.tick();
+            raft.step_tick();
             // After a long pause, for example of the virtual machine, the missed ticks are skipped.
             next_tick = (next_tick + tick).max(now);
         }
-        let stopped = taken.drain(..).any(|job| raft.handle(job));
+
+        let must_stop = taken.drain(..).any(|job| raft.handle(job));
         raft.dispatch_all();
-        if stopped {
+        if must_stop {
             *held = None;
             return;
         }
@@ -251,6 +250,7 @@ impl RaftHandle {
         if !raft.jobs.take_if_asleep(&mut raft.reports) {
             return inputs;
         }
+
         let _guard = self.failure.on_panic("raft");
         // Only reports of the apply thread are queued without waking the raft thread.
         let reports = raft.reports.drain(..).filter_map(|job| match job {
@@ -261,12 +261,24 @@ impl RaftHandle {
         if !inputs.is_empty() {
             return inputs;
         }
+
         raft.dispatch_all();
         Vec::new()
     }
 }
 
 impl Raft {
+    /// Steps the node with the current measurements of the member, and then with a tick.
+    fn step_tick(&mut self) {
+        self.consensus.step(Input::DatabaseSize { bytes: self.reader.size_bytes() });
+        self.consensus.step(Input::Committing { commit: self.stats.blocked_commit(self.election_timeout) });
+        let parts = self.outbox.received_parts(self.leadership.soft_state().leader);
+        self.consensus.step(Input::Receiving { parts });
+
+        self.consensus.step(Input::Tick);
+        self.commits.tick();
+    }
+
     /// Processes a job. Returns true for [`jobs::Raft::Stop`].
     fn handle(&mut self, job: jobs::Raft) -> bool {
         match job {
@@ -301,7 +313,8 @@ impl Raft {
     fn log_resignation(&self, Resignation { rank, ailment, stalled_ticks: ticks, to }: Resignation) {
         let action =
             if ailment == Some(Ailment::LargePackets) { "stepping down" } else { "transferring leadership" };
-        let (local, to) = (self.consensus.node().raft().id().to_string(), to.to_string());
+        let local = self.consensus.node().raft().id().to_string();
+        let to = to.to_string();
         let what = match (ailment, rank) {
             (Some(Ailment::Log), _) => "WAL fsync stalled",
             (Some(Ailment::Commit), _) => "backend commit stalled",
@@ -325,6 +338,7 @@ impl Raft {
                 );
             }
         };
+
         log::warning!(
             format!("{what}, {action}"),
             "local-member-id" = local,

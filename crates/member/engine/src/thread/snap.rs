@@ -86,9 +86,13 @@ pub fn run(
             None => work.take(&mut jobs, deadline),
             Some(_) => work.take_now(&mut jobs),
         }
-        jobs.drain(..).for_each(|job| files.push(job));
+        for job in jobs.drain(..) {
+            files.push(job);
+        }
+
         gate.update(&mut files, raft, stats);
         let Some(step) = files.next_step() else { continue };
+
         let start = Instant::now();
         match (step, files.step()) {
             (FileStep::EncodeSnapshot, _) => encoding_start = start,
@@ -121,7 +125,8 @@ pub fn run(
 }
 
 fn log_read(ReadEntries { read, entries, is_first }: &ReadEntries) {
-    let (peer, index) = (read.peer.to_string(), read.first.0);
+    let peer = read.peer.to_string();
+    let index = read.first.0;
     match entries {
         Err(error) => log::warning!(
             "failed to read the WAL for a follower, which gets a snapshot instead; check the disk",

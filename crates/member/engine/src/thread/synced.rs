@@ -7,7 +7,7 @@ use replica::SyncedIndex;
 
 use crate::end::Failure;
 
-/// Pause between two looks at the index.
+/// Pause between two checks of the index.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Blocks until `index` is synced. Returns false if the member has failed instead.

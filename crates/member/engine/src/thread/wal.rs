@@ -46,17 +46,29 @@ pub struct Log {
 /// Runs the WAL thread until it receives [`LogJob::Stop`]. Passes inputs for the node to `step`.
 pub fn run(log: Arc<Mutex<Log>>, step: impl Fn(Input), work: Receiver<LogJob>) {
     let mut jobs = Vec::new();
-    let mut stop = false;
-    while !stop {
+    let mut must_stop = false;
+    while !must_stop {
         work.take(&mut jobs, None);
         let mut log = log.lock();
         for job in jobs.drain(..) {
-            stop |= matches!(job, LogJob::Stop);
+            must_stop |= matches!(job, LogJob::Stop);
             log.push(job);
         }
         let persisted = log.finish();
         drop(log);
-        persisted.into_iter().for_each(|seq| step(Input::Persisted { seq }));
+
+        if let Some(seq) = persisted {
+            step(Input::Persisted { seq });
+        }
+    }
+}
+
+/// Returns the text of etcd's log line for a step that has failed.
+fn failure_text(step: LogStep) -> &'static str {
+    match step {
+        LogStep::Append | LogStep::Sync | LogStep::Flush => "failed to save Raft hard state and entries",
+        LogStep::FinalSync => "failed to close the WAL",
+        _ => "failed to save Raft snapshot",
     }
 }
 
@@ -76,6 +88,7 @@ impl Log {
         if self.failure.is_set() {
             return None;
         }
+
         let mut persisted = None;
         let mut start = Instant::now();
         let mut encoding_start = start;
@@ -84,17 +97,14 @@ impl Log {
             if step.may_block() {
                 self.stats.wal_syncs.begin(start);
             }
-            let output = self.writer.step().inspect_err(|error| {
-                let what = match step {
-                    LogStep::Append | LogStep::Sync | LogStep::Flush => {
-                        "failed to save Raft hard state and entries"
-                    }
-                    LogStep::FinalSync => "failed to close the WAL",
-                    _ => "failed to save Raft snapshot",
-                };
-                self.failure.set(what, error);
-            });
-            let output = output.ok()?;
+            let output = match self.writer.step() {
+                Ok(output) => output,
+                Err(error) => {
+                    self.failure.set(failure_text(step), &error);
+                    return None;
+                }
+            };
+
             let end = Instant::now();
             match step {
                 LogStep::Append => {
@@ -105,6 +115,7 @@ impl Log {
                 LogStep::SaveSnapshot => self.stats.observe_snap_save(encoding_start, start, end),
                 LogStep::Flush | LogStep::RecordSnapshot | LogStep::Acknowledge | LogStep::FinalSync => {}
             }
+
             start = end;
             persisted = output.persisted.or(persisted);
             self.dispatch_output(output);

@@ -28,8 +28,9 @@ use crate::thread::mailbox::{Receiver, Sender, mailbox};
 use crate::thread::space::SpaceRequest;
 use crate::waiters;
 
-/// This many event batches may wait for the watch thread, or one for each such part of the budget of the outboxes.
+/// At least this many event batches may wait for the watch thread.
 const BATCHES_MIN: usize = 8192;
+/// A large budget of the outboxes permits more batches: one for each part of this size.
 const BUDGET_PER_BATCH: usize = 32 << 10;
 /// Limits on the size of a batch of responses. A single response may be longer.
 const BATCH_BYTES_MIN: usize = 64 << 10;
@@ -42,6 +43,8 @@ const RESPONSE_BATCHES_MAX: usize = 2;
 const REQUESTS_MAX: usize = 256;
 /// Interval at which the metrics of watchers are updated.
 const COUNT_INTERVAL: Duration = Duration::from_millis(200);
+/// The longest sleep of the watch thread without an alarm.
+const IDLE_INTERVAL: Duration = COUNT_INTERVAL.saturating_mul(10);
 /// Limit on the records that one catch-up step reads.
 const CATCH_UP_BUDGET: usize = 1000;
 /// A lagging watcher reserves the memory of a longer response; the second size applies while clients hold too much.
@@ -68,6 +71,15 @@ enum Job {
     Reserved(StreamId, Reservation),
     Drop(StreamId),
     Stop,
+}
+
+/// The thread that distributes events in place of the watch thread.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Distributor {
+    /// The thread that has applied the entries. It must not read from the disk for a watcher.
+    Applier,
+    /// The event loop of a watcher.
+    EventLoop,
 }
 
 /// The handle of the watch thread. Cheap to clone.
@@ -166,6 +178,7 @@ impl Hub {
             watchers: 0,
             stats,
         };
+
         let shared = Arc::new(Shared {
             streams: AtomicU64::new(0),
             events: Mutex::new(EventQueue::new(
@@ -176,6 +189,7 @@ impl Hub {
             state: Mutex::new(Some(state)),
             failure: failure.clone(),
         });
+
         let hub = Hub { jobs, shared: shared.clone() };
         let thread = super::spawn("watch", failure, move || {
             run(&taken, &shared);
@@ -190,7 +204,7 @@ impl Hub {
         let Some(last) = batches.last() else { return };
         let revision = last.revision;
         let must_wake = self.shared.events.lock().push(batches, revision, |batch| batch.put_bytes());
-        if must_wake && !self.distribute_on_caller(false) {
+        if must_wake && !self.distribute_on_caller(Distributor::Applier) {
             self.push(Job::Wake);
         }
         batches.clear();
@@ -218,20 +232,23 @@ impl Hub {
     pub fn open(&self, memory: &Account) -> WatchStream {
         self.shared.events.lock().open_stream();
         let id = StreamId(self.shared.streams.fetch_add(1, Ordering::Relaxed));
+
         let (to, outputs) = mpsc::channel(RESPONSE_BATCHES_MAX);
-        let (space, backpressure) = (Arc::<SpaceRequest>::default(), Arc::<Backpressure>::default());
-        let at = waiters::current_event_loop().min(self.shared.queues.len() - 1);
+        let space = Arc::<SpaceRequest>::default();
+        let backpressure = Arc::<Backpressure>::default();
+        let event_loop = waiters::current_event_loop().min(self.shared.queues.len() - 1);
         let output = StreamOutput {
             to,
             space: space.clone(),
             backpressure: backpressure.clone(),
-            at,
+            event_loop,
             caller: Session::default(),
             memory: memory.clone(),
             needed_bytes: None,
             reserved: None,
             has_new_watcher: false,
         };
+
         self.push(Job::Open(id, Box::new(output)));
         WatchStream {
             id,
@@ -244,15 +261,17 @@ impl Hub {
         }
     }
 
-    /// Passes batches to the streams of event loop `at`. Never returns.
-    pub async fn deliver(self, at: usize) {
-        let Some(queue) = self.shared.queues.get(at) else { return };
+    /// Passes batches to the streams of an event loop. Never returns.
+    pub async fn deliver(self, event_loop: usize) {
+        let Some(queue) = self.shared.queues.get(event_loop) else { return };
         let mut batches = Vec::new();
         loop {
             queue.arrived.notified().await;
-            if queue.must_distribute.swap(false, Ordering::AcqRel) && !self.distribute_on_caller(true) {
+            let must_distribute = queue.must_distribute.swap(false, Ordering::AcqRel);
+            if must_distribute && !self.distribute_on_caller(Distributor::EventLoop) {
                 self.push(Job::Wake);
             }
+
             std::mem::swap(&mut *queue.batches.lock(), &mut batches);
             for (permit, outputs) in batches.drain(..) {
                 permit.send(outputs);
@@ -262,19 +281,22 @@ impl Hub {
 
     /// Distributes the queued events if that is quick. Returns false if work is left for the watch thread.
     ///
-    /// Watchers may need previous records from the disk. Unless the caller `may_read`, it therefore leaves events that
-    /// have a watcher to that watcher's event loop.
-    fn distribute_on_caller(&self, may_read: bool) -> bool {
+    /// Watchers may need previous records from the disk. The applier therefore leaves events that have a watcher to
+    /// that watcher's event loop.
+    fn distribute_on_caller(&self, caller: Distributor) -> bool {
         let Some(mut held) = self.shared.state.try_lock() else { return false };
         let Some(state) = held.as_mut().filter(|state| state.is_quick()) else { return false };
         let mut events = self.shared.events.lock();
         if !are_few(events.batches()) {
             return false;
         }
-        if !may_read && let Some(at) = state.event_loop_for(events.batches()) {
+
+        if caller == Distributor::Applier
+            && let Some(event_loop) = state.event_loop_for(events.batches())
+        {
             // The event loop needs the locks as soon as it wakes.
             drop((events, held));
-            let queue = &self.shared.queues[at];
+            let queue = &self.shared.queues[event_loop];
             queue.must_distribute.store(true, Ordering::Release);
             queue.arrived.notify_one();
             return true;
@@ -332,7 +354,9 @@ impl WatchStream {
                 self.hub.push(Job::Ready(self.id));
             }
             if let Some(bytes) = responses.needed_bytes {
-                let (id, hub, memory) = (self.id, self.hub.clone(), self.memory.clone());
+                let id = self.id;
+                let hub = self.hub.clone();
+                let memory = self.memory.clone();
                 let reserve =
                     async move { hub.push(Job::Reserved(id, memory.reserve(Stage::Response, bytes).await)) };
                 self.reserving = Some(tokio::spawn(reserve).abort_handle());
@@ -348,7 +372,9 @@ impl Drop for WatchStream {
     fn drop(&mut self) {
         self.hub.shared.events.lock().close_stream();
         self.hub.push(Job::Drop(self.id));
-        self.reserving.iter().for_each(|task| task.abort());
+        if let Some(task) = &self.reserving {
+            task.abort();
+        }
     }
 }
 
@@ -414,7 +440,7 @@ struct StreamOutput {
     space: Arc<SpaceRequest>,
     backpressure: Arc<Backpressure>,
     /// Number of the event loop on which the stream runs.
-    at: usize,
+    event_loop: usize,
     /// The user who reads the stream.
     caller: Session,
     /// Whether a watcher may have been checked against another auth state than that of the watch thread.
@@ -427,11 +453,13 @@ impl StreamOutput {
         let Some((memory, ahead)) = &mut self.reserved else {
             return Responses { outputs, memory: None, needed_bytes: self.needed_bytes.take() };
         };
+
         *ahead = ahead.saturating_sub(outputs.iter().map(WatchOutput::response_count).sum());
         if *ahead > 0 {
             // A client that reads the responses ahead has not stalled.
             memory.count_moved(batch_bytes);
         }
+
         let memory = self.reserved.take_if(|(_, ahead)| *ahead == 0 || outputs.is_empty());
         Responses { outputs, memory: memory.map(|(memory, _)| memory), needed_bytes: None }
     }
@@ -473,21 +501,25 @@ fn run(jobs: &Receiver<Job>, shared: &Shared) {
             turns.give_way();
             jobs.take_now(&mut taken);
         } else {
-            jobs.take(&mut taken, alarm.or_else(|| Some(Instant::now() + COUNT_INTERVAL * 10)));
+            jobs.take(&mut taken, alarm.or_else(|| Some(Instant::now() + IDLE_INTERVAL)));
         }
+
         let mut state = shared.state.lock();
         let Some(state) = state.as_mut() else { return };
-        if taken.iter().any(|job| matches!(job, Job::Stop)) || !shared.check(state.round(&mut taken, shared))
-        {
+        if taken.iter().any(|job| matches!(job, Job::Stop)) {
             return;
         }
+        if !shared.check(state.round(&mut taken, shared)) {
+            return;
+        }
+
         has_lagging = state.hub.has_lagging();
         alarm = state.set_alarm();
     }
 }
 
 impl WatchThread {
-    /// Returns whether a few events take less time than waking the watch thread.
+    /// Returns whether distributing a few events takes less time than waking the watch thread.
     fn is_quick(&self) -> bool {
         self.watchers.max(self.streams.len()) <= INLINE_WATCHERS_MAX && !self.hub.has_lagging()
     }
@@ -503,18 +535,27 @@ impl WatchThread {
     /// Returns the event loop of some watcher of these events.
     fn event_loop_for(&self, batches: &[Arc<EventBatch>]) -> Option<usize> {
         let stream = batches.iter().find_map(|batch| self.hub.stream_for(batch))?;
-        Some(self.streams.get(&stream).map_or(0, |output| output.at))
+        Some(self.streams.get(&stream).map_or(0, |output| output.event_loop))
     }
 
     fn round(&mut self, jobs: &mut Vec<Job>, shared: &Shared) -> Result<(), mvcc::Error> {
         let missed = shared.events.lock().take(&mut self.batches);
         self.distribute(missed)?;
-        jobs.drain(..).try_for_each(|job| self.job(job))?;
+        for job in jobs.drain(..) {
+            self.job(job)?;
+        }
+
         if self.hub.has_lagging() {
-            let is_short = self.streams.values().next().is_some_and(|any| any.memory.is_budget_exceeded());
-            self.hub.set_unreserved_bytes(if is_short { UNRESERVED_BYTES_MIN } else { UNRESERVED_BYTES });
+            let is_memory_short =
+                self.streams.values().next().is_some_and(|any| any.memory.is_budget_exceeded());
+            self.hub.set_unreserved_bytes(if is_memory_short {
+                UNRESERVED_BYTES_MIN
+            } else {
+                UNRESERVED_BYTES
+            });
             self.hub.catch_up_step(&self.reader, CATCH_UP_BUDGET)?;
         }
+
         // Catching up may have read events that are newer than the jobs of this round.
         self.revoke();
         self.send(shared);
@@ -573,12 +614,17 @@ impl WatchThread {
                 // If the hub refuses the watcher, it has already sent the reason to the stream.
                 let _ = self.hub.add(stream, spec, current);
                 self.watchers += 1;
-                self.streams.entry(stream).and_modify(|output| output.has_new_watcher = true);
+                if let Some(output) = self.streams.get_mut(&stream) {
+                    output.has_new_watcher = true;
+                }
             }
             Err(error) => self.hub.refuse(stream, Refusal::Other(reason(error)), current),
         }
+
         // A watcher that is created while auth is disabled does not change the user of the stream.
-        if let Some(output) = self.streams.get_mut(&stream).filter(|_| caller != Session::default()) {
+        if let Some(output) = self.streams.get_mut(&stream)
+            && caller != Session::default()
+        {
             output.caller = caller;
         }
     }
@@ -589,6 +635,7 @@ impl WatchThread {
         if Arc::ptr_eq(&auth, &self.auth) {
             return;
         }
+
         let before = std::mem::replace(&mut self.auth, auth);
         for (stream, output) in &mut self.streams {
             let has_new_watcher = std::mem::take(&mut output.has_new_watcher);
@@ -644,8 +691,9 @@ impl WatchThread {
                 }
                 Err(mpsc::error::TrySendError::Closed(_)) => return,
             };
+
             let responses = output.pack(self.hub.poll(stream, batch_bytes), batch_bytes);
-            self.outgoing[output.at].push((permit, responses));
+            self.outgoing[output.event_loop].push((permit, responses));
             if output.backpressure.full.load(Ordering::Acquire) && !self.hub.is_full(stream) {
                 output.backpressure.full.store(false, Ordering::Release);
                 output.backpressure.changed.notify_one();
@@ -658,22 +706,28 @@ impl WatchThread {
         if self.hub.owes_extra_progress() {
             self.hub.send_extra_progress(self.started.elapsed());
         }
+
         for (stream, bytes) in self.hub.take_memory_requests() {
-            self.streams.entry(stream).and_modify(|output| output.needed_bytes = Some(bytes));
+            if let Some(output) = self.streams.get_mut(&stream) {
+                output.needed_bytes = Some(bytes);
+            }
             self.deliver(stream);
         }
         for stream in self.hub.take_ready() {
             self.deliver(stream);
         }
+
         for (batches, queue) in self.outgoing.iter_mut().zip(&shared.queues) {
             if !batches.is_empty() {
                 queue.batches.lock().append(batches);
                 queue.arrived.notify_one();
             }
         }
+
         if self.counted.elapsed() >= COUNT_INTERVAL {
             let stats = self.hub.stats();
-            (self.counted, self.watchers) = (Instant::now(), stats.watchers);
+            self.counted = Instant::now();
+            self.watchers = stats.watchers;
             self.stats.set_watch_gauges(stats);
         }
     }
