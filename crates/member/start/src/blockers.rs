@@ -29,11 +29,13 @@ pub(crate) async fn keep_updated(
     if situation.lock().new_cluster.is_none() {
         std::future::pending::<()>().await;
     }
+
     let initial = super::initial_members(config).unwrap_or_default();
     loop {
         let files = files_without_log(config);
         let has_database = files == Files::Incomplete;
         situation.lock().files = files;
+
         let content = async {
             let content = inspect_backup(backup).await;
             situation.lock().backup = match content {
@@ -50,6 +52,7 @@ pub(crate) async fn keep_updated(
     }
 }
 
+/// Returns the reason why this member must not bootstrap a cluster, if there is one.
 async fn find_blocker(
     config: &Config,
     initial: &[Member],
@@ -66,6 +69,7 @@ async fn find_blocker(
                 format!(". If none of them has data, you need the backup, which cannot be used: {error}")
             }
         };
+
         let first_start = match initial {
             [_] => {
                 ". If they have removed this one, add it again. If the cluster has never run, start once with 'new'"
@@ -79,6 +83,7 @@ async fn find_blocker(
             "initial-cluster-state is 'existing', and no cluster answers; start the other members{first_start}{last_resort}"
         )));
     }
+
     if has_database {
         return Some(Blocker::Lasting(format!(
             "there is a database, but no log in {}; mount its volume. If the log is lost, and this was the only member, run \
@@ -87,6 +92,7 @@ async fn find_blocker(
             super::data_dir(&(Arc::new(disk::OsDisk) as _), config).salvage_command()
         )));
     }
+
     if let Some(other) = other_data_dir(Path::new(&config.data_dir), &config.name, initial) {
         return Some(Blocker::Lasting(format!(
             "{} is empty, but {} has the data of a member; set data-dir to that, or move it out of {} to begin anew",
@@ -95,6 +101,7 @@ async fn find_blocker(
             disk::parent(Path::new(&config.data_dir)).display()
         )));
     }
+
     match backup.await {
         BackupContent::Empty => None,
         BackupContent::History { last_timeline } => Some(Blocker::Lasting(format!(
@@ -121,7 +128,8 @@ fn restore_advice(config: &Config, last_timeline: u64) -> String {
     format!("stop all members and run 'etcdutl backup restore {settings} {token}' on each")
 }
 
-/// An interrupted first start leaves a database without entries, which counts as none.
+/// Classifies the files of a member without a log. An interrupted first start leaves a database without entries, which
+/// counts as no database.
 pub(crate) fn files_without_log(config: &Config) -> Files {
     let has_entries = match crate::files::open_read_only(config) {
         Ok(backend) => !store::Inspection::of(&backend).is_ok_and(|database| database.index == 0),
@@ -133,16 +141,17 @@ pub(crate) fn files_without_log(config: &Config) -> Files {
     if has_entries { Files::Incomplete } else { Files::Empty }
 }
 
-/// Returns a data directory beside, above or below `own`, as a change of the settings leaves it.
+/// Returns a data directory beside, above or below `own`, such as a changed `--data-dir` leaves behind.
 fn other_data_dir(own: &Path, name: &str, initial: &[Member]) -> Option<PathBuf> {
     let parent = disk::parent(own);
     let siblings = std::fs::read_dir(parent).ok()?.flatten().map(|entry| entry.path());
-    // One that cannot be read counts if it has a name that the package or `init` gives.
+    // A directory that cannot be read counts if it has a name that the package or `init` gives.
     let has_usual_name =
         |dir: &Path| dir.ends_with("default") || initial.iter().any(|member| dir.ends_with(&member.name));
     // Several members can share a machine, each in a directory of its name.
     let is_of_peer =
         |dir: &Path| !dir.ends_with(name) && initial.iter().any(|member| dir.ends_with(&member.name));
+
     siblings
         .filter(|dir| dir.file_name() != own.file_name() && !is_of_peer(dir))
         .chain([parent.to_owned(), own.join(name), own.join("default")])

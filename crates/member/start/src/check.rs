@@ -12,7 +12,7 @@ use crate::initial::{initial_members, new_cluster, own_member};
 use crate::open::Opener;
 use crate::{Error, discovery, registry};
 
-/// Checks the settings that only a first start uses if the member has no log.
+/// Checks the settings. Those that only a first start uses are checked only if the member has no log.
 ///
 /// # Errors
 /// The member would not start, or could not follow its members file.
@@ -24,6 +24,7 @@ pub async fn check(config: &Config) -> Result<(), Error> {
     if !config.rescue_file.is_empty() {
         members_file::read_approval(config).await.map_err(Error::other)?;
     }
+
     if Opener::new(&(Arc::new(disk::OsDisk) as _), config, false).has_log() {
         if let Err(error) = root_user::check(config) {
             log::warning!(
@@ -39,6 +40,7 @@ pub async fn check(config: &Config) -> Result<(), Error> {
         discovery::refuse_auto_bootstrap(config)?;
         return registry::check_files(&config.discovery).map_err(Error::other);
     }
+
     if discovery::is_enabled(config) || !config.members_file.is_empty() {
         return Ok(());
     }

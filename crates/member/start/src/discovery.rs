@@ -77,6 +77,7 @@ fn with_members(prepared: &Config, own: &store::Member, cluster: String) -> Resu
     if urls.len() < url_count {
         return Err(Error::Config(format!("discovery cluster {cluster} has duplicate url")));
     }
+
     let mut complete = prepared.clone();
     complete.initial_cluster = cluster;
     if own_member(&initial_members(&complete)?, &complete)?.id != own.id {

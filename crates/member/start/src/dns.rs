@@ -14,7 +14,8 @@ use settings::Config;
 /// # Errors
 /// There are no records, or no record belongs to this member.
 pub(crate) async fn initial_cluster(config: &Config, resolver: &Resolver) -> Result<String, String> {
-    let (mut found, mut failed) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut failed = Vec::new();
     for (scheme, service) in [("https", "etcd-server-ssl"), ("http", "etcd-server")] {
         let service = service_name(service, &config.discovery_srv_name);
         let members = members(config, resolver, scheme, &service).await;
@@ -24,16 +25,19 @@ pub(crate) async fn initial_cluster(config: &Config, resolver: &Resolver) -> Res
             Err(reason) => failed.push(reason),
         }
     }
+
     let failed = failed.join("\n");
     if !failed.is_empty() {
         log::warning!("failed to resolve during SRV discovery", "error" = &failed);
     }
+
     if found.is_empty() {
         return Err(failed);
     }
     for node in &found {
         log::info!("got bootstrap from DNS for etcd-server", "node" = node);
     }
+
     if !found.iter().any(|node| node.split_once('=').is_some_and(|(name, _)| name == config.name)) {
         return Err(format!("cannot find local etcd member {} in SRV records", golang::quote(&config.name)));
     }
@@ -69,7 +73,10 @@ async fn members(
     let query_error = |reason: String| format!("error querying DNS SRV records for _{service} {reason}");
     let name = format!("_{service}._tcp.{}", config.discovery_srv);
     let records = resolver.srv(&name).await.map_err(query_error)?;
-    let (mut members, mut next_number, mut failure) = (Vec::new(), 0, String::new());
+
+    let mut members = Vec::new();
+    let mut next_number = 0_u32;
+    let mut failure = String::new();
     for record in records {
         let target = record.target.to_ascii();
         let target = target.trim_end_matches('.');
@@ -80,13 +87,15 @@ async fn members(
                 continue;
             }
         };
+
         let url = format!("{scheme}://{target}:{}", record.port);
         let own_url = own.iter().find(|(address, _)| target_addresses.contains(address)).map(|(_, url)| *url);
         let name = match own_url {
             Some(_) if !config.name.is_empty() => config.name.clone(),
             _ => {
+                let number = next_number;
                 next_number += 1;
-                (next_number - 1).to_string()
+                number.to_string()
             }
         };
         match own_url.filter(|own_url| !own_url.to_string().starts_with(&format!("{scheme}://"))) {

@@ -21,6 +21,8 @@ use crate::old_peers::others;
 
 /// A member that is down, or starts too, delays the start by this time.
 const TIMEOUT: Duration = Duration::from_secs(2);
+/// Limit on the length of the response to a read without a login.
+const RESPONSE_BYTES_MAX: usize = 4096;
 
 /// Checks the first start on the data of Go etcd.
 pub(crate) async fn check_switch(store: &Store, config: &Config, dialer: &Dialer) -> Result<(), Error> {
@@ -28,18 +30,20 @@ pub(crate) async fn check_switch(store: &Store, config: &Config, dialer: &Dialer
     if !reader.is_auth_enabled() || !reader.admits_older_members() || crate::forces(config) {
         return Ok(());
     }
+
     let peers = others(store.members().list.values(), config);
     let needed = needed_release(store.chosen_release(), &releases(&peers, dialer).await);
     needed.map_or(Ok(()), |release| Err(Error::Config(advice(release))))
 }
 
-/// Checks a new member. It only warns if it cannot find out whether authentication is on, or if it is a learner, whose
-/// data is compared before it gets a vote.
+/// Checks a new member. A mismatch is only a warning if it is unknown whether authentication is on, or if the member is
+/// a learner, whose data is compared before it gets a vote.
 pub(crate) async fn check_join(members: &[Member], config: &Config, dialer: &Dialer) -> Result<(), Error> {
     let peers = others(members, config);
     let Some(release) = needed_release(config.emulated_release(), &releases(&peers, dialer).await) else {
         return Ok(());
     };
+
     let is_learner = members.iter().any(|member| member.is_learner && !peers.contains(&member));
     let asked = peers.iter().flat_map(|peer| &peer.client_urls).map(|url| requires_login(url, dialer));
     match join_all(asked).await.into_iter().flatten().max() {
@@ -60,6 +64,7 @@ pub(crate) async fn follow_peers(
     if config.emulated_release().is_some() {
         return Ok(new);
     }
+
     let peers = others(&new.remotes, config);
     let asked = peers.iter().map(|peer| rpc_client::emulation(dialer, &peer.peer_urls, TIMEOUT));
     if let Some(emulation) = join_all(asked).await.into_iter().find_map(Result::ok) {
@@ -74,7 +79,7 @@ async fn releases(peers: &[&Member], dialer: &Dialer) -> Vec<Release> {
     join_all(asked).await.into_iter().flatten().collect()
 }
 
-/// Returns the release to emulate, if all peers agree on other checks than those of this member.
+/// Returns the release to emulate, if all peers have the same checks and those of this member differ.
 fn needed_release(own: Option<Release>, peers: &[Release]) -> Option<Release> {
     let oldest = *peers.iter().min()?;
     let do_peers_agree = peers.iter().all(|peer| peer.txn_checks() == oldest.txn_checks());
@@ -87,7 +92,8 @@ fn needed_release(own: Option<Release>, peers: &[Release]) -> Option<Release> {
 async fn requires_login(url: &str, dialer: &Dialer) -> Option<bool> {
     let range = Bytes::from_static(br#"{"key":"AA==","serializable":true,"count_only":true}"#);
     let request = http::Request::post("/v3/kv/range").body(range).ok()?;
-    let response = dialer.request(url, request, 4096, TIMEOUT).await.ok()?;
+    let response = dialer.request(url, request, RESPONSE_BYTES_MAX, TIMEOUT).await.ok()?;
+
     let text = String::from_utf8_lossy(response.body());
     let is_refused =
         ["user name is empty", "permission denied", "CommonName"].iter().any(|part| text.contains(part));

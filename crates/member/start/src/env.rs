@@ -40,6 +40,7 @@ impl StartEnv for Env<'_> {
         let (backend, elapsed) =
             timed(|| if self.waits_for_lock { open_backend(database) } else { database.open() });
         self.took.update(|took| StartDurations { backend: took.backend + elapsed, ..took });
+
         match backend.as_ref().map(Backend::outline_use) {
             Ok(backend::OutlineUse::Used) => log::info!("opened the database from its outline"),
             Ok(backend::OutlineUse::Refused(reason)) => log::info!(
@@ -135,7 +136,8 @@ fn timed<T>(work: impl FnOnce() -> T) -> (T, Duration) {
 
 /// Opens the database. As in etcd, waits while another process has locked the file.
 fn open_backend(database: &Database) -> Result<Backend, backend::Error> {
-    let (start, mut has_logged) = (Instant::now(), false);
+    let start = Instant::now();
+    let mut has_logged = false;
     loop {
         match database.open() {
             Err(backend::Error::Locked(_)) => std::thread::sleep(LOCK_RETRY),
@@ -155,10 +157,12 @@ fn open_backend(database: &Database) -> Result<Backend, backend::Error> {
 /// Defragments the database if that frees at least `--bootstrap-defrag-threshold-megabytes`.
 fn defragment_if_due(backend: &mut Backend, config: &Config) -> Result<(), backend::Error> {
     let threshold = config.bootstrap_defrag_threshold_megabytes.saturating_mul(1 << 20);
-    let (size, in_use) = (backend.size(), backend.size_in_use());
+    let size = backend.size();
+    let in_use = backend.size_in_use();
     if threshold == 0 {
         return Ok(());
     }
+
     if size.saturating_sub(in_use) < threshold {
         log::info!(
             "Skipping defragmentation",
@@ -171,6 +175,7 @@ fn defragment_if_due(backend: &mut Backend, config: &Config) -> Result<(), backe
         );
         return Ok(());
     }
+
     log::info!("defragmenting", "path" = log::Value::text(config.db_path().display()));
     backend.defragment()?;
     if let Some(error) = backend.defragment_error() {
@@ -187,6 +192,7 @@ fn defragment_if_due(backend: &mut Backend, config: &Config) -> Result<(), backe
 }
 
 fn store_options(config: &Config, ids: Ids) -> store::Options {
+    // The shortest lease lasts one and a half election timeouts.
     let min_ttl_ms = (3 * u64::from(config.election_ticks())) / 2 * config.heartbeat_ms;
     store::Options {
         member_id: ids.member,

@@ -20,8 +20,12 @@ pub fn data_dir(disk: &Arc<dyn Disk>, config: &Config) -> DataDir {
     let backup = &config.backup;
     let mut flags = upkeep::members_file::backup_flags(config);
     if !backup.url.is_empty() {
-        flags.extend((!backup.key_file.is_empty()).then(|| format!("--key-file={}", backup.key_file)));
-        flags.extend(backup.cloud_metadata.then(|| "--cloud-metadata".into()));
+        if !backup.key_file.is_empty() {
+            flags.push(format!("--key-file={}", backup.key_file));
+        }
+        if backup.cloud_metadata {
+            flags.push("--cloud-metadata".into());
+        }
     }
     DataDir::new(database(disk, config), config.wal_path(), wal::Options::default()).with_backup_flags(flags)
 }
@@ -59,21 +63,28 @@ pub fn forces(config: &Config) -> bool {
 pub(crate) fn prepare_dirs(disk: &Arc<dyn Disk>, config: &Config) -> Result<(), Error> {
     let database = database(disk, config);
     let disk = disk.as_ref();
+
     // The parent of an existing WAL directory need not be writable.
     let wal_path = config.wal_path();
     let wal_dir = if disk.exists(&wal_path) { &wal_path } else { disk::parent(&wal_path) };
     // Other members may probe the same parent at the same time, but their logs have other names.
     let mut probe_name = std::ffi::OsString::from(".touch.");
     probe_name.push(wal_path.file_name().unwrap_or_default());
+
     let member_dirs = [Path::new(&config.data_dir).to_owned(), config.member_dir(), config.snap_path()];
-    member_dirs.iter().for_each(|dir| warn_if_exposed(disk, dir));
+    for dir in &member_dirs {
+        warn_if_exposed(disk, dir);
+    }
+
     for dir in member_dirs.into_iter().chain([wal_dir.to_owned()]) {
         let access_error = |error| access_error(&dir, error);
-        let created = match dir == config.snap_path() {
-            true => database.create_dir(),
-            false => disk::create_dir_synced(disk, &dir, DIR_PERMISSIONS),
+        let created = if dir == config.snap_path() {
+            database.create_dir()
+        } else {
+            disk::create_dir_synced(disk, &dir, DIR_PERMISSIONS)
         };
         created.map_err(access_error)?;
+
         let probe = dir.join(&probe_name);
         disk.open(&probe, Open::truncate(0o600)).map_err(access_error)?;
         disk.remove(&probe).map_err(access_error)?;

@@ -24,8 +24,8 @@ impl Opener {
         }
 
         discovery::refuse_auto_bootstrap(config)?;
-        // A member that cannot write its directories must not register with a discovery service. And files that it may not
-        // read must not pass for an empty directory.
+        // A member that cannot write its directories must not register with a discovery service. Also, files that it
+        // cannot read must not be mistaken for an empty directory.
         if discovery::uses_registry(config) || self.has_unreadable_files(config) {
             prepare_dirs(&self.disk, config)?;
         } else if !config.auto_bootstrap {
@@ -93,6 +93,7 @@ pub(crate) fn plan_first_start(config: &Config, joined: Option<&Cluster>) -> Res
         let (initial, member) = new_cluster(config)?;
         return Ok(FirstStart::Create(Ids { member, cluster: bootstrap::cluster_id(&initial) }, initial));
     };
+
     let initial = initial_members(config)?;
     own_member(&initial, config)?;
     let member = join::match_members(&initial, cluster, &config.name, &wait_for_dns())?.id;

@@ -1,4 +1,4 @@
-//! What precedes each start: looks for a missing volume, and with `--members-file` runs an approved recovery.
+//! The steps before each start: looks for a missing volume, and with `--members-file` runs an approved recovery.
 
 use std::path::Path;
 
@@ -14,7 +14,7 @@ pub async fn current_settings(config: &Config) -> Config {
     if config.members_file.is_empty() {
         return config.clone();
     }
-    // A member that has data starts whatever its file says.
+    // A member that has data starts even if its members file cannot be read.
     let mut config = members_file::implied(config, members_file::read(config).await.ok().as_ref());
     if rejoin::has_kept_files(&OsDisk, Path::new(&config.data_dir)) {
         config.initial_cluster_state = ClusterState::Existing;
@@ -40,7 +40,8 @@ pub fn check_volumes(config: &Config) -> Result<(), String> {
     ))
 }
 
-/// No member starts on half exchanged files. `etcdutl recover` also finishes the exchange of a salvage.
+/// Returns the approved recovery that was interrupted, if it must be finished. No member starts on files that are only
+/// partly exchanged. `etcdutl recover` also finishes the exchange of a salvage.
 pub async fn interrupted_recovery(config: &Config) -> Option<ApprovedRecovery> {
     if !OsDisk.exists(&config.wal_path().join(wal::FENCE)) {
         return None;
@@ -49,14 +50,18 @@ pub async fn interrupted_recovery(config: &Config) -> Option<ApprovedRecovery> {
         .await
         .ok()
         .filter(|approval| approval.is_recovery() || approval.is_salvage())?;
+
     let list = members_file::read(config).await.ok()?;
     let mut config = config.clone();
     listeners::generate_certificates(&mut config).ok()?;
     let answers = reports::ask_others(&Dialer::new(&config).ok()?, &list, &config.name).await;
     let has_leader = answers.running().any(|(_, running)| running.leader != 0);
+    if has_leader {
+        return None;
+    }
+
     let lost = list.entries().iter().filter(|listed| answers.agreeing(listed, &list).is_some());
-    (!has_leader)
-        .then(|| ApprovedRecovery { approval, lost: lost.map(|listed| listed.name.clone()).collect() })
+    Some(ApprovedRecovery { approval, lost: lost.map(|listed| listed.name.clone()).collect() })
 }
 
 /// Makes this member the only one of its cluster.

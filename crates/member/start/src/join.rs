@@ -37,6 +37,7 @@ pub async fn find(config: &Config, dialer: &Dialer) -> Result<Cluster, Error> {
                         --initial-cluster-state=new"
         );
     }
+
     let is_acceptable = |cluster: &Cluster| is_expected(&local, cluster, &config.name);
     let found = rpc_client::cluster(dialer, &others, CLUSTER_TIMEOUT, true, is_acceptable).await;
     let cluster = found.map_err(|error| Error::NoAnswer(error.to_string()))?;
@@ -69,10 +70,12 @@ pub fn match_members(
     if cluster.members.len() != local.len() {
         return mismatch("member count is unequal".into(), false);
     }
+
     // Members that match literally are not resolved, because the name of a member that is down may be missing in DNS.
     let is_listed =
         |m: &Member| cluster.members.iter().any(|listed| same_urls(&m.peer_urls, &listed.peer_urls));
     let spelled_differently: Vec<&Member> = local.iter().filter(|m| !is_listed(m)).collect();
+
     let mut own = None;
     for member in &cluster.members {
         let mut cause = String::new();
@@ -84,6 +87,7 @@ pub fn match_members(
                 },
             )
         };
+
         let literal = local.iter().find(|m| same_urls(&m.peer_urls, &member.peer_urls));
         let Some(configured) =
             literal.or_else(|| spelled_differently.iter().copied().find(has_same_addresses))
@@ -97,6 +101,7 @@ pub fn match_members(
             own = Some(Member { name: name.to_owned(), ..member.clone() });
         }
     }
+
     match own {
         Some(own) => Ok(own),
         None => mismatch(format!("no member of the cluster has the peer URLs given for {name}"), false),
@@ -118,11 +123,13 @@ fn format_cluster(cluster: &Cluster) -> String {
 /// Whether at least one member reports a cluster version, and no member reports an incompatible one.
 pub(crate) async fn is_compatible(cluster: &Cluster, own_id: u64, config: &Config, dialer: &Dialer) -> bool {
     let timeout = config.request_timeout();
-    let (mut lowest, mut highest) = (Version::V3_0, own_version(config));
+    let mut lowest = Version::V3_0;
+    let mut highest = own_version(config);
     if is_downgrading(cluster, own_id, dialer, timeout).await {
         highest.minor += 1;
         lowest = highest;
     }
+
     let mut has_version = false;
     for member in cluster.members.iter().filter(|m| m.id != own_id) {
         let id = format!("{:x}", member.id);
@@ -133,6 +140,7 @@ pub(crate) async fn is_compatible(cluster: &Cluster, own_id: u64, config: &Confi
                 continue;
             }
         };
+
         let Some(version) = Version::parse(&versions.cluster) else {
             log::warning!(
                 "failed to parse cluster version of remote member",
@@ -141,6 +149,7 @@ pub(crate) async fn is_compatible(cluster: &Cluster, own_id: u64, config: &Confi
             );
             continue;
         };
+
         if version < lowest {
             log::warning!(
                 "cluster version of remote member is not compatible; too low",
@@ -171,6 +180,7 @@ async fn is_downgrading(cluster: &Cluster, own_id: u64, dialer: &Dialer, timeout
     if voters.len() <= 2 && voters.contains(&own_id) {
         return false;
     }
+
     for member in cluster.members.iter().filter(|m| m.id != own_id) {
         match rpc_client::downgrade_enabled(dialer, &member.peer_urls, timeout).await {
             Ok(enabled) => return enabled,

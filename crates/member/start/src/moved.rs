@@ -1,5 +1,5 @@
-//! Keeps a copy of a member with `--members-file` from its original, whose ids and peers it has. Only its own peer URLs
-//! tell the two apart.
+//! Keeps a copy of a member with `--members-file` from joining the cluster of its original. The copy has the same ids and
+//! peers, so only its own peer URLs tell the two apart.
 
 use engine::peer::client::Dialer;
 use settings::Config;
@@ -16,6 +16,7 @@ pub fn check(config: &Config, id: u64, stored: &Members, dialer: &Dialer) -> Res
     if config.members_file.is_empty() {
         return Ok(());
     }
+
     let advertised = Vec::from_iter(config.advertise_peer_urls.iter().map(ToString::to_string));
     let listed = super::initial_members(config).unwrap_or_default();
     let is_listed = listed

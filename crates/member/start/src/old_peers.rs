@@ -36,7 +36,7 @@ pub(crate) async fn refuse(
     Ok(())
 }
 
-/// Leaves out this member, which does not serve its own URLs yet.
+/// Returns the members without this one, which does not serve its own URLs yet.
 pub(crate) fn others<'a>(members: impl IntoIterator<Item = &'a Member>, config: &Config) -> Vec<&'a Member> {
     let own: Vec<String> = config.advertise_peer_urls.iter().map(ToString::to_string).collect();
     members.into_iter().filter(|member| !member.peer_urls.iter().any(|url| own.contains(url))).collect()

@@ -39,7 +39,7 @@ impl Opener {
     }
 }
 
-/// Calls `on_bound` between the listeners and the files. Must be called inside a runtime.
+/// Opens the listeners, calls `on_bound`, and opens or creates the files. Must be called inside a runtime.
 pub fn open<'a>(
     config: Arc<Config>,
     host: &'a Host,
@@ -72,9 +72,10 @@ pub fn open<'a>(
         let begun = Instant::now();
         let dialer = Dialer::new(&config).map_err(Error::other).inspect_err(log_failure)?;
         let ports = Ports { dialer: &dialer, standby: &standby, peer_listeners: &listeners.peers };
-        let member = match is_restart {
-            true => files.restart(&config, ports).await,
-            false => files.first_start(&config, ports).await,
+        let member = if is_restart {
+            files.restart(&config, ports).await
+        } else {
+            files.first_start(&config, ports).await
         };
         let member = member.inspect_err(log_failure)?;
         pin_directories(&pinned, &config);

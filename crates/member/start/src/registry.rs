@@ -195,6 +195,7 @@ impl Registry {
                 "error" = error.to_string()
             );
         })?;
+
         let mut list = List::with_size(size(response.kvs.first())?);
         let (key, range_end) = range::prefix(keys.members.as_bytes());
         let request = RangeRequest { key, range_end, ..RangeRequest::default() };
@@ -207,13 +208,17 @@ impl Registry {
                 "error" = error.to_string()
             );
         })?;
+
         list.revision = response.header.map_or(0, |header| header.revision);
-        response.kvs.iter().for_each(|record| self.add(&mut list, record));
+        for record in &response.kvs {
+            self.add(&mut list, record);
+        }
         Ok(list)
     }
 
     async fn register(&mut self, own: &str) {
-        let (key, value) = (Bytes::from(self.keys.own.clone()), Bytes::from(own.to_owned()));
+        let key = Bytes::from(self.keys.own.clone());
+        let value = Bytes::from(own.to_owned());
         let put = PutRequest { key, value, ..PutRequest::default() };
         while let Err(error) = self.client.put(put.clone()).await {
             log_discovery!(
@@ -227,6 +232,7 @@ impl Registry {
             back_off(&self.keys, &mut self.failures, "register member itself").await;
         }
         self.failures = 0;
+
         log_discovery!(
             info,
             self.keys,
@@ -242,6 +248,7 @@ impl Registry {
         if list.is_complete() {
             return true;
         }
+
         let (key, range_end) = range::prefix(self.keys.members.as_bytes());
         let start_revision = list.revision + 1;
         let mut watcher = self.client.watch(WatchCreateRequest {
@@ -250,15 +257,15 @@ impl Registry {
             start_revision,
             ..WatchCreateRequest::default()
         });
-        let counts = |list: &List| (list.size, list.members.len());
-        let (size, found) = counts(list);
+
         log_discovery!(
             info,
             self.keys,
             "waiting for peers from discovery service",
-            "clusterSize" = size,
-            "found-peers" = found
+            "clusterSize" = list.size,
+            "found-peers" = list.members.len()
         );
+
         while !list.is_complete() {
             let Ok(Some(response)) = watcher.next().await else { return false };
             for record in response.events.iter().filter_map(|event| event.kv.as_ref()) {
@@ -268,20 +275,21 @@ impl Registry {
                 }
             }
         }
-        let (size, found) = counts(list);
+
         log_discovery!(
             info,
             self.keys,
             "found all needed peers from discovery service",
-            "clusterSize" = size,
-            "found-peers" = found
+            "clusterSize" = list.size,
+            "found-peers" = list.members.len()
         );
         true
     }
 
     fn add(&self, list: &mut List, record: &KeyValue) {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
-        let (key, info) = (text(&record.key), text(&record.value));
+        let key = text(&record.key);
+        let info = text(&record.value);
         match list.add(&key, &info, record.create_revision) {
             Ok(()) => log_discovery!(
                 info,
@@ -314,6 +322,7 @@ fn options(registry: &Discovery) -> Options {
         Some((name, password)) if registry.password.is_empty() => (name, password),
         _ => (registry.user.as_str(), registry.password.as_str()),
     };
+
     let files = ClientFiles {
         ca_file: registry.cacert.clone(),
         cert_file: registry.cert.clone(),
@@ -322,6 +331,7 @@ fn options(registry: &Discovery) -> Options {
         ..ClientFiles::default()
     };
     let uses_tls = files != ClientFiles::default() || !registry.insecure_transport;
+
     Options {
         endpoints: registry.endpoints.clone(),
         tls: uses_tls.then_some(files),
@@ -379,7 +389,7 @@ fn size(record: Option<&KeyValue>) -> Result<usize, Error> {
 }
 
 /// Registered members, sorted by create revision.
-#[derive(Debug, Default)]
+#[derive(Default)]
 struct List {
     size: usize,
     members: Vec<Registration>,
@@ -387,8 +397,8 @@ struct List {
     revision: i64,
 }
 
-#[derive(Debug)]
 struct Registration {
+    /// Contains the token, which is a secret.
     key: String,
     /// `name=url[,name=url]`.
     info: String,

@@ -31,14 +31,15 @@ pub struct Repairer {
 }
 
 impl Repairer {
-    /// `damage` says what is wrong with the database. Must be called inside a runtime.
+    /// `damage` describes what is wrong with the database. Must be called inside a runtime.
     pub fn begin(config: &Config, damage: &str) -> Repairer {
         let reason = replica::without_advice(damage).to_owned();
         log::warning!("repairing the database with a copy from a quorum", "reason" = reason);
         // The next start reports a port that cannot be used.
-        let standby = match config.listen_metrics_urls.is_empty() {
-            true => None,
-            false => Standby::between_runs(config.clone(), "this member is repairing its database").ok(),
+        let standby = if config.listen_metrics_urls.is_empty() {
+            None
+        } else {
+            Standby::between_runs(config.clone(), "this member is repairing its database").ok()
         };
         let history = (!config.members_file.is_empty())
             .then(|| crate::unusable::read_history(config, Finding::DamagedDatabase));
@@ -62,13 +63,16 @@ async fn replace_database(
     let begun = Instant::now();
     resources::resolve(&mut config);
     listeners::generate_certificates(&mut config).map_err(local)?;
-    let (disk, dialer) = (Arc::new(OsDisk) as Arc<dyn Disk>, Dialer::new(&config).map_err(local)?);
+    let disk = Arc::new(OsDisk) as Arc<dyn Disk>;
+    let dialer = Dialer::new(&config).map_err(local)?;
     let dir = crate::data_dir(&disk, &config);
+
     let repair = dir.begin_repair(engine::unix_seconds()).map_err(|error| match error.finding() {
         // A new database does not bring back votes, or undo entries that were committed without a quorum.
         Some(Finding::DamagedLog | Finding::FalseMembers) => (RepairFailure::Hopeless, error.into()),
         _ => local(error),
     })?;
+
     let identity = Identity {
         id: MemberId(repair.ids.member),
         cluster_id: repair.ids.cluster,
@@ -77,30 +81,29 @@ async fn replace_database(
         origin: crate::database(&disk, &config).origin(&config.wal_path()),
         origin_logged: Arc::default(),
     };
+
     let initial = crate::initial_members(&config).unwrap_or_default();
     let logged = repair.members();
     crate::moved::check(&config, repair.ids.member, &logged, &dialer)
         .map_err(|error| (RepairFailure::Hopeless, error.into()))?;
+
     // After a rescue, the settings still name the members that it has removed.
     let is_alone = logged.list.keys().eq([&repair.ids.member]);
     let initial = initial.into_iter().filter(|member| member.name != config.name && !is_alone);
     let members: Vec<_> = logged.list.into_values().chain(initial).collect();
     if members.iter().all(|member| member.id == repair.ids.member) {
-        return Err((
-            RepairFailure::Hopeless,
-            format!(
-                "there is no other member; run '{} --in-place'",
-                crate::data_dir(&disk, &config).salvage_command()
-            )
-            .into(),
-        ));
+        let command = crate::data_dir(&disk, &config).salvage_command();
+        let error = format!("there is no other member; run '{command} --in-place'");
+        return Err((RepairFailure::Hopeless, error.into()));
     }
+
     check_history(&config, &dialer, history).await?;
     let survey = Survey::new(&dialer, &identity, &members).await;
     let fetched = fetch(&config, &repair, &survey, check_history(&config, &dialer, history)).await;
     if fetched.is_err() {
         survey.release().await;
     }
+
     let kept = repair.install(fetched.map_err(|error| (RepairFailure::NoCopy, error))?).map_err(local)?;
     log::warning!(
         "repaired the database; check the disk, and restart clients that cache data of this member",
@@ -126,7 +129,8 @@ async fn check_history(
     }
 }
 
-/// `recheck` runs once a quorum has answered, because its members may not have been up before.
+/// Downloads and checks a copy on which a quorum agrees. `recheck` runs once that quorum has answered, because its
+/// members may not have been up before.
 async fn fetch(
     config: &Config,
     repair: &Repair<'_>,
@@ -142,12 +146,14 @@ async fn fetch(
         return Err("the other members have not applied all committed entries yet".into());
     }
     recheck.await.map_err(|(_, error)| error)?;
+
     // The file of one member may have damage that only the check of its copy finds.
     let source = *agreed.sources.choose(&mut rand::rng()).ok_or(NO_QUORUM)?;
     log::info!("fetching a copy of the database", "remote-peer-id" = golang::hex(source), "index" = index.0);
-    let (mut file, mut body) =
-        (CopyWriter::new(repair.receive(index, survey.size_bytes())?), survey.copy(source, index).await?);
+    let mut file = CopyWriter::new(repair.receive(index, survey.size_bytes())?);
+    let mut body = survey.copy(source, index).await?;
     survey.release().await;
+
     while let Some(chunk) = tokio::time::timeout(STALL_TIMEOUT, client::next_chunk(&mut body)).await? {
         file.write(&chunk?)?;
     }

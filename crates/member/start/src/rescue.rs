@@ -10,11 +10,13 @@ use membership::rescue::{self, Approval};
 use settings::Config;
 use upkeep::members_file::{self, Attempts, RESCUE_PAUSE};
 
-/// All members must print the same token. It is new, because each restored cluster begins a timeline.
+/// Returns the flag with the token of a restored cluster. All members must print the same token. No earlier cluster has
+/// used it, because each restored cluster begins a timeline.
 pub(crate) fn restore_token(last_timeline: u64) -> String {
     format!("--initial-cluster-token=restored-after-timeline-{last_timeline}")
 }
 
+/// Restores the backup, with this member as the only one.
 pub(crate) async fn restore(
     config: &Config,
     situation: &Situation,
@@ -23,6 +25,7 @@ pub(crate) async fn restore(
     attempts: &mut Attempts,
 ) -> Result<(), String> {
     attempts.admit(&approval)?;
+
     let mut args =
         vec!["backup".into(), "restore".into(), config.backup.url.clone(), restore_token(timeline)];
     args.push(format!("--data-dir={}", config.data_dir));
@@ -33,14 +36,14 @@ pub(crate) async fn restore(
     result
 }
 
-/// What a salvage would give.
+/// The result of a dry run of a salvage.
 pub(crate) struct Preview {
     /// The report of the dry run, or its error.
     pub text: String,
     /// The code that approves the salvage, if one is possible.
     code: Option<String>,
     args: Vec<String>,
-    /// When to look again, if the dry run or the backup has failed.
+    /// When the dry run must be repeated, if it or the backup has failed.
     expires: Option<Instant>,
 }
 
@@ -52,9 +55,11 @@ impl Preview {
             Ok(preview) => return preview,
             Err(error) => error,
         };
+
         if config.backup.url.is_empty() {
             return Preview::failed(error);
         }
+
         match Preview::dry_run(config, [alone, vec!["--backup-url=".into()]].concat()).await {
             Ok(preview) => Preview {
                 text: format!(
@@ -94,7 +99,7 @@ impl Preview {
     }
 }
 
-/// Salvages the files in place. The backup may have changed since the offer, and then the error is the new preview.
+/// Salvages the files in place. If the backup has changed since the approved preview, returns the new preview as the error.
 pub(crate) async fn salvage(
     config: &Config,
     situation: &Situation,

@@ -62,7 +62,9 @@ impl Opener {
     }
 
     pub async fn open(&self, config: &Config, dialer: &Dialer) -> Result<OpenedMember, Error> {
-        let (env, initial) = (Env::new(config, self.waits_for_lock), initial_members(config));
+        let env = Env::new(config, self.waits_for_lock);
+        let initial = initial_members(config);
+
         // With `--auto-bootstrap`, only the files tell whether the member has bootstrapped or joined.
         let has_joined =
             config.auto_bootstrap && database(&self.disk, config).origin(&config.wal_path()).is_none();

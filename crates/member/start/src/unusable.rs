@@ -40,7 +40,7 @@ impl Listing {
     }
 }
 
-/// Describes the files for the table.
+/// Describes the files for [`lifecycle::Table`].
 pub(crate) fn inspect(config: &Config, finding: Finding) -> Files {
     let stored = super::database(&(Arc::new(OsDisk) as _), config).stored_findings().unwrap_or_default();
     Files::unusable(finding, &stored, read_history(config, finding))
@@ -52,7 +52,7 @@ pub(crate) fn remember_only_copy(config: &Config) {
     let _ = database.update_log_status(|log_status| log_status.has_only_copy = true);
 }
 
-/// Reads what the files with this `finding` still tell. Changes nothing.
+/// Reads the history from files that have this `finding`, as far as that is possible. Changes nothing.
 pub fn read_history(config: &Config, finding: Finding) -> History {
     let database = super::database(&(Arc::new(OsDisk) as _), config);
     let log = wal::LogScan::read(&OsDisk, &config.wal_path()).inspect_err(|error| {
@@ -63,6 +63,7 @@ pub fn read_history(config: &Config, finding: Finding) -> History {
     });
     // Without its ids, the member is not replaced.
     let Ok(log) = log else { return History::default() };
+
     let mut history = History::of_log(&log);
     history.beginning.origin = database.origin(&config.wal_path());
     history.beginning.first_request = database.stored_first_request();
@@ -76,13 +77,15 @@ pub fn read_history(config: &Config, finding: Finding) -> History {
     history
 }
 
-/// Says what is missing for a new database and log beside the old ones.
+/// Returns a message if a volume lacks the space for a new database and log beside the old ones.
 pub(crate) fn lack_of_space(config: &Config) -> Option<String> {
     let size = config.db_path().metadata().map_or(0, |file| file.len());
     // The first segments of a new log, and the growth of the database meanwhile.
     let log_bytes = |dir: &Path| 2 * OsDisk.volume(dir).segment_bytes();
-    let (snap, wal) = (config.snap_path(), config.wal_path());
+    let snap = config.snap_path();
+    let wal = config.wal_path();
     let needs = [(&snap, size + log_bytes(&snap)), (&wal, log_bytes(&wal))];
+
     let (dir, needed) =
         needs.into_iter().find(|(dir, needed)| OsDisk.free_bytes(dir).is_ok_and(|free| free < *needed))?;
     Some(format!(

@@ -1,4 +1,4 @@
-//! The rounds of a member that does not serve yet: it asks the others, answers them, and does what its [`Waiter`] says.
+//! The rounds of a member that does not serve yet: it queries the others, answers them, and does what its [`Waiter`] decides.
 
 use std::collections::BTreeMap;
 use std::future::{pending, ready};
@@ -62,11 +62,11 @@ pub(crate) enum Obstacle<'a> {
 pub enum Outcome {
     /// The member must look at its files again.
     Restart,
-    /// Likewise, and its cluster has confirmed its new peer URLs.
+    /// Like [`Outcome::Restart`], and the cluster has confirmed the new peer URLs of the member.
     MoveAccepted,
-    /// It serves the restored cluster.
+    /// The member serves the restored cluster.
     Uncontradicted,
-    /// It creates its files. If it joins a cluster, that has these members.
+    /// The member creates its files. If it joins a cluster, that cluster has these members.
     FirstStart(FirstStart, Vec<Member>),
 }
 
@@ -107,8 +107,9 @@ struct Rounds<'a> {
     pause: Duration,
     restores: Attempts,
     preview: Option<Preview>,
-    /// The last reason in the log, and its time.
-    logged: (String, Instant),
+    /// The last reason that was logged.
+    logged_reason: String,
+    logged_at: Instant,
 }
 
 impl Wait<'_> {
@@ -141,13 +142,16 @@ impl Wait<'_> {
             pause: self.first_pause(),
             restores: Attempts::default(),
             preview: None,
-            logged: (String::new(), Instant::now()),
+            logged_reason: String::new(),
+            logged_at: Instant::now(),
         };
+
         let Ports { standby, peer_listeners, .. } = self.ports;
         let mut listed_max = 0;
         loop {
             let list = read_list(config).await;
             let config = self.adopt(list, &mut listed_max, &shared)?;
+
             // A backup that hangs must not keep this member from joining a cluster.
             let update_blocker = async {
                 match self.obstacle {
@@ -164,6 +168,7 @@ impl Wait<'_> {
                 never = update_blocker => match never {},
                 never = standby.answer_peers(peer_listeners, peer_handler(shared.clone())) => match never {},
             };
+
             if let Some(outcome) = outcome {
                 standby.set_awaits_bootstrap(false);
                 standby.set_reason(engine::standby::OPENING);
@@ -220,7 +225,7 @@ impl Wait<'_> {
 
         let is_listed = situation.list.is_none() || situation.own_list().is_some();
         if matches!(self.obstacle, Obstacle::Restored) {
-            // A member that has data starts whatever its list says.
+            // A member that has data starts even if its list is invalid.
             let initial = initial_members(&config).unwrap_or_default();
             put_new_cluster(&mut situation, &initial, &config);
         } else if is_listed && matches!(self.obstacle, Obstacle::PlainBootstrap | Obstacle::NoLog(_)) {
@@ -253,7 +258,7 @@ impl Rounds<'_> {
     async fn run(&mut self, config: &Config) -> Result<Option<Outcome>, StartError> {
         loop {
             let situation = tokio::select! {
-                situation = self.look_around(config) => situation,
+                situation = self.observe(config) => situation,
                 () = self.wait.files_change() => return Ok(Some(Outcome::Restart)),
             };
             self.pause = ROUND_PAUSE;
@@ -276,11 +281,12 @@ impl Rounds<'_> {
         }
     }
 
-    /// Asks the others, and reads the rescue file.
-    async fn look_around(&self, config: &Config) -> Situation {
-        let approval = match config.rescue_file.is_empty() {
-            true => None,
-            false => Some(members_file::read_approval(config).await),
+    /// Reads the rescue file, and queries the other members.
+    async fn observe(&self, config: &Config) -> Situation {
+        let approval = if config.rescue_file.is_empty() {
+            None
+        } else {
+            Some(members_file::read_approval(config).await)
         };
         if !self.pause.is_zero() {
             sleep(self.pause).await;
@@ -296,11 +302,13 @@ impl Rounds<'_> {
                 .into_iter()
                 .map(|(name, urls)| Listed { name, peer_urls: identity::callable(&own_urls, urls) }),
         );
+
         let others = self.shared.situation.lock().others.clone();
         let mut addresses =
             Vec::from_iter(others.iter().chain(&callers).map(|asked| asked.peer_urls.clone()));
         addresses.sort();
         addresses.dedup();
+
         let dialer = self.wait.ports.dialer;
         let answers = match self.wait.obstacle {
             Obstacle::PlainBootstrap | Obstacle::Restored => {
@@ -397,7 +405,7 @@ impl Rounds<'_> {
         Ok(None)
     }
 
-    /// Tells the log and the probes why the member waits. Errors and previews can name keys, so only the log gets them.
+    /// Reports to the log and the probes why the member waits. Errors and previews can name keys, so only the log gets them.
     fn announce(&mut self, reason: String) {
         let (message, error) = match self.wait.obstacle {
             Obstacle::Restored => ("this member was restored, and waits", ""),
@@ -413,7 +421,7 @@ impl Rounds<'_> {
             Obstacle::Unusable { error, .. } => ("this member cannot use its data, and waits", error),
         };
         self.wait.ports.standby.set_reason(&format!("{message}: {reason}"));
-        if self.logged.0 == reason && self.logged.1.elapsed() < REPEAT_INTERVAL {
+        if self.logged_reason == reason && self.logged_at.elapsed() < REPEAT_INTERVAL {
             return;
         }
 
@@ -434,11 +442,12 @@ impl Rounds<'_> {
                 log::warning!(message, "data-dir" = data_dir, "error" = error.to_owned(), "reason" = &reason)
             }
         }
-        self.logged = (reason, Instant::now());
+        self.logged_reason = reason;
+        self.logged_at = Instant::now();
     }
 }
 
-/// Describes the cluster of the `initial` members, and takes all but this one for the others.
+/// Records the cluster of the `initial` members in `situation`. All of them except this one become its `others`.
 fn put_new_cluster(situation: &mut Situation, initial: &[Member], config: &Config) {
     let own = own_member(initial, config).ok();
     let listed =
@@ -454,10 +463,7 @@ fn is_local(url: &Url) -> bool {
 }
 
 async fn read_list(config: &Config) -> Option<Result<List, String>> {
-    match config.members_file.is_empty() {
-        true => None,
-        false => Some(members_file::read(config).await),
-    }
+    if config.members_file.is_empty() { None } else { Some(members_file::read(config).await) }
 }
 
 /// Answers each request with the report, and notes who has called.
@@ -489,6 +495,7 @@ pub async fn until_usable(config: &Config, finding: Finding, error: &str) -> Res
     let files = Listing::of(config);
     let standby =
         Standby::between_runs(config.clone(), &format!("this member waits: {}", finding.summary()))?;
+
     let mut config = config.clone();
     engine::listeners::generate_certificates(&mut config)?;
     let wait = Wait {
@@ -501,9 +508,10 @@ pub async fn until_usable(config: &Config, finding: Finding, error: &str) -> Res
         },
         have_files_changed: &|| {
             Listing::of(&config) != files
-                || finding == Finding::Unmounted && crate::inspect::check_volumes(&config).is_ok()
+                || (finding == Finding::Unmounted && crate::inspect::check_volumes(&config).is_ok())
         },
     };
+
     let outcome = wait.run().await?;
     files.wait_until_settled(&config).await;
     Ok(outcome)
