@@ -88,7 +88,7 @@ pub fn backup_flags(config: &Config) -> Vec<String> {
     ]
 }
 
-/// Runs an approved rescue of the stopped member with `etcdutl`, so that it has the guards of one by hand.
+/// Runs an approved rescue of the stopped member with `etcdutl`, so that the same checks apply as to a manual one.
 pub async fn run_rescue(config: &Config, mut args: Vec<String>, approval: &Approval) -> Result<(), String> {
     args.extend(approval.flags.iter().cloned());
     log::warning!(
@@ -113,8 +113,12 @@ pub async fn run_etcdutl(
     temp_dir: PathBuf,
 ) -> Result<[String; 2], String> {
     let backup = &config.backup;
-    args.extend((!backup.key_file.is_empty()).then(|| format!("--key-file={}", backup.key_file)));
-    args.extend(backup.cloud_metadata.then(|| "--cloud-metadata".into()));
+    if !backup.key_file.is_empty() {
+        args.push(format!("--key-file={}", backup.key_file));
+    }
+    if backup.cloud_metadata {
+        args.push("--cloud-metadata".into());
+    }
 
     let beside = std::env::current_exe().ok().map(|own| own.with_file_name("etcdutl"));
     let program = beside.filter(|path| path.exists()).unwrap_or("etcdutl".into());
@@ -123,6 +127,7 @@ pub async fn run_etcdutl(
     let mut command = Command::new(program);
     command.args(args).env_clear().envs(env).env("TMPDIR", temp_dir).stdin(Stdio::null());
     let run = move || command.output();
+
     let output = nonblocking::blocking::run(run).await.ok_or("no thread is available")?;
     let output = output.map_err(|error| format!("cannot run etcdutl: {error}; install it beside etcd"))?;
 

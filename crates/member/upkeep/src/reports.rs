@@ -1,5 +1,5 @@
 //! Asks for and gives the [`Report`] of a member (docs/formats/peers.md). Only this module knows that Go etcd and older
-//! releases say the same things at `/members`.
+//! releases give the same information at `/members`.
 
 use std::time::Duration;
 
@@ -56,7 +56,7 @@ pub async fn ask_others(dialer: &Dialer, list: &List, own: &str) -> Answers {
     ask(dialer, others.map(|listed| listed.peer_urls.clone()).collect()).await
 }
 
-/// Like [`ask`], but makes a report of what any release of etcd or Balsa says.
+/// Like [`ask`], but builds a report from the response of any release of etcd or Balsa.
 pub async fn ask_any_release(dialer: &Dialer, addresses: Vec<Vec<String>>) -> Answers {
     ask_each(addresses, |url| async move {
         match parse(&get(dialer, &url, PATH, WAITING_TIMEOUT).await?, &url) {
@@ -99,7 +99,8 @@ async fn ask_each<F: Future<Output = Result<Answer, StartError>>>(
     Answers(join_all(answers).await.into_iter().collect())
 }
 
-/// The connection is not kept. After a stale DNS answer, it would lead to the wrong member for ever.
+/// Sends a GET request. The connection is not kept, because after a stale DNS answer it would lead to the wrong member
+/// forever.
 async fn get(
     dialer: &Dialer,
     url: &str,

@@ -16,11 +16,13 @@ use super::state::BackupState;
 pub struct DeputyThread(Option<(mpsc::Sender<()>, JoinHandle<()>)>);
 
 impl DeputyThread {
-    /// Without a thread, entries wait for the end of each step.
+    /// Starts the thread. If that fails, entries wait for the end of each step.
     pub fn start(backup: &Arc<Backup>, remote: &Arc<Remote>) -> DeputyThread {
-        let ((stop, stopping), own, remote) = (mpsc::channel(), backup.clone(), remote.clone());
+        let (stop, stopping) = mpsc::channel();
+        let thread_backup = backup.clone();
+        let remote = remote.clone();
         let spawned = engine::thread::spawn("backup-log", backup.engine.failure(), move || {
-            run(&own, &remote, &stopping)
+            run(&thread_backup, &remote, &stopping)
         });
         DeputyThread(spawned.ok().map(|handle| (stop, handle)))
     }
@@ -55,7 +57,8 @@ fn run(backup: &Backup, remote: &Remote, stopping: &mpsc::Receiver<()>) {
 
             backup.state.status.lock().index = index;
             let mut progress = backup.state.progress.lock();
-            (progress.needed_index, progress.stuck_ms) = (needed_index, Some(BackupState::steady_ms()));
+            progress.needed_index = needed_index;
+            progress.stuck_ms = Some(BackupState::steady_ms());
             progress.hold_log(engine);
             drop(progress);
             parking_lot::MutexGuard::bump(&mut slot);

@@ -56,7 +56,8 @@ fn has_stopped(backup: &Backup, has_base: bool) -> bool {
     let is_stuck = Duration::from_millis(stuck_ms) > interval.saturating_add(STUCK_MAX);
     // The first base of a large database takes long.
     let is_overdue = has_base && lag > interval.saturating_mul(LAG_INTERVALS_MAX).saturating_add(STUCK_MAX);
-    is_stuck && lag > interval || is_overdue
+
+    (is_stuck && lag > interval) || is_overdue
 }
 
 fn describe(error: &Error) -> Option<&'static str> {
@@ -77,6 +78,7 @@ pub fn of(backup: &Backup) -> Health {
         time: golang::timestamp(UNIX_EPOCH + Duration::from_millis(end.time_ms)),
         revision: end.revision,
     });
+
     Health {
         restorable: restorable.map(|Mark { time_ms, revision, index, term, .. }| Restorable {
             time: golang::timestamp(UNIX_EPOCH + Duration::from_millis(time_ms)),

@@ -34,7 +34,7 @@ use source::MemberSource;
 use state::BackupState;
 
 const OBJECT_BYTES: usize = 4 << 20;
-/// About 280 MB a month.
+/// At this size, the samples read about 280 MB a month.
 const SAMPLE_BYTES: usize = 32 << 10;
 /// Time that a stopping member has to ship its last entries.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -83,14 +83,23 @@ pub fn last_timeline(config: &settings::Backup) -> Result<Option<u64>, Error> {
 
 impl Backup {
     pub fn new(engine: Arc<Engine>, integrity: Arc<Integrity>, remote: Option<Remote>) -> Backup {
-        let (state, metrics, thread) = Default::default();
-        Backup { engine, integrity, state, metrics, remote: Mutex::new(remote), thread }
+        Backup {
+            engine,
+            integrity,
+            state: BackupState::default(),
+            metrics: metrics::Metrics::default(),
+            remote: Mutex::new(remote),
+            thread: Mutex::default(),
+        }
     }
 
     /// Starts the thread, as soon as the process may have another one.
     fn start_thread(self: Arc<Self>, store: Arc<Remote>) {
-        let (backup, failure, kept) = (self.clone(), self.engine.failure(), store.clone());
-        let ((stop, stopping), (running, ended)) = (mpsc::channel(), mpsc::channel());
+        let backup = self.clone();
+        let failure = self.engine.failure();
+        let kept = store.clone();
+        let (stop, stopping) = mpsc::channel();
+        let (running, ended) = mpsc::channel();
         let spawned = engine::thread::spawn("backup", failure, move || {
             let _deputy = deputy::DeputyThread::start(&backup, &store);
             if let Err(error) = ship(&backup, &store, &stopping) {
@@ -99,6 +108,7 @@ impl Backup {
             *backup.state.copy.lock() = None;
             drop(running);
         });
+
         match spawned {
             Ok(handle) => {
                 *self.thread.lock() = Some(Thread { stop, ended, handle, remote: Arc::downgrade(&kept) })
@@ -124,15 +134,18 @@ impl Feature for Backup {
     /// Finds the end of the backup, so that `diagnostic` can compare it with the log of this member.
     fn stranded(self: Arc<Self>) {
         let Ok(Some(remote)) = open(&self.engine.config().backup) else { return };
-        let (key_file, cluster_id, backup) =
-            (self.engine.config().backup.key_file.clone(), self.engine.cluster_id(), Arc::downgrade(&self));
+        let key_file = self.engine.config().backup.key_file.clone();
+        let cluster_id = self.engine.cluster_id();
+        let backup = Arc::downgrade(&self);
         let revision = self.engine.store().revision();
         let index = self.engine.store().applied_index();
+
         // The thread holds nothing of the member, which therefore need not wait for it.
         let _ = engine::thread::spawn("backup", self.engine.failure(), move || {
             let Ok(keys) = read_keys(&key_file) else { return };
             let archive = Archive { objects: &remote, keys: &keys };
             let Ok(catalog) = backup::Catalog::read(archive) else { return };
+
             // The result is only shown. A rescue chooses again, and then compares the entries too.
             let entry = |_: u64| None;
             let cluster_id = Some(cluster_id);
@@ -142,7 +155,8 @@ impl Feature for Backup {
                 && backup.engine.leadership().is_starting()
             {
                 let mut status = backup.state.status.lock();
-                (status.timeline, status.index) = (span.timeline, span.last.index);
+                status.timeline = span.timeline;
+                status.index = span.last.index;
                 status.restorable = Some(span.last);
             }
         });
@@ -159,8 +173,10 @@ impl Feature for Backup {
     fn stop(&self) {
         let Some(Thread { stop, ended, handle, remote }) = self.thread.lock().take() else { return };
         drop(stop);
-        if ended.recv_timeout(STOP_TIMEOUT) == Err(RecvTimeoutError::Timeout) {
-            remote.upgrade().inspect(|remote| remote.cancel());
+        if ended.recv_timeout(STOP_TIMEOUT) == Err(RecvTimeoutError::Timeout)
+            && let Some(remote) = remote.upgrade()
+        {
+            remote.cancel();
         }
         // A panic has already ended the member.
         let _ = handle.join();
@@ -185,6 +201,7 @@ impl Feature for Backup {
     }
 }
 
+/// Runs the steps of the [`Shipper`] until the member stops. Returns the result of the last step.
 fn ship(backup: &Backup, remote: &Remote, stopping: &mpsc::Receiver<()>) -> Result<(), Error> {
     let engine = &*backup.engine;
     let config = &engine.config().backup;
@@ -198,18 +215,22 @@ fn ship(backup: &Backup, remote: &Remote, stopping: &mpsc::Receiver<()>) -> Resu
         object_bytes: OBJECT_BYTES,
         sample_bytes: SAMPLE_BYTES,
     };
+
     let mut note = Note::load(engine.config());
-    let (mut shipper, mut saved) = (Shipper::new(policy, note.position.clone()), note.clone());
+    let mut shipper = Shipper::new(policy, note.position.clone());
+    let mut saved = note.clone();
     shipper.resume(note.carryover.clone(), BackupState::steady_ms());
     let mut pressure = LogPressure::new(engine);
     let mut due = Instant::now();
+
     loop {
-        // The others look at the store less often, because they would only repeat what the shipping member reads.
+        // The other members check the store less often, because they would only repeat what the shipping member reads.
         let is_sending = shipper.status().is_shipping && backup.state.error.lock().is_none();
         let pause_max =
             if is_sending && pressure.is_high() { Duration::ZERO } else { pressure.poll_interval() };
         let pause = due.saturating_duration_since(Instant::now()).min(pause_max);
         let is_stopping = stopping.recv_timeout(pause) != Err(RecvTimeoutError::Timeout);
+
         // A round begins by reading the last object again, so the current round ends first.
         if !shipper.is_behind() && pressure.is_high() {
             pressure.reset();
@@ -217,22 +238,29 @@ fn ship(backup: &Backup, remote: &Remote, stopping: &mpsc::Receiver<()>) -> Resu
         } else if Instant::now() < due && !is_stopping {
             continue;
         }
+
         let before = (shipper.status().restorable, shipper.is_uploading());
         backup.state.progress.lock().begin_step();
         // The file is read each time, so that a rotation needs no restart.
         let stepped = read_keys(&config.key_file).and_then(|keys| {
             let archive = Archive { objects: remote, keys: &keys };
             note.check_mount(engine.config(), remote, archive)?;
-            let stepped = match is_stopping {
-                true => shipper.finish(archive, &mut source).map(|()| 0),
-                false => shipper.step(archive, &mut source).inspect(|_| {
-                    // The backup works without this result, and the next step tries again.
-                    if let Ok(Some(others)) = shipper.find_other_histories(archive, &mut source) {
-                        *backup.state.other_histories.lock() = others;
-                    }
-                }),
+            let stepped = if is_stopping {
+                shipper.finish(archive, &mut source).map(|()| 0)
+            } else {
+                let stepped = shipper.step(archive, &mut source);
+                // The backup works without the other histories, and the next step tries again.
+                if stepped.is_ok()
+                    && let Ok(Some(others)) = shipper.find_other_histories(archive, &mut source)
+                {
+                    *backup.state.other_histories.lock() = others;
+                }
+                stepped
             };
-            backup.state.deputy.lock().take().into_iter().for_each(|deputy| shipper.relieve(deputy));
+
+            if let Some(deputy) = backup.state.deputy.lock().take() {
+                shipper.relieve(deputy);
+            }
             if note.position.as_ref() != shipper.position() {
                 // After an unmount during the step, the new position would vouch for the disk below the share.
                 note.check_mount(engine.config(), remote, archive)?;
@@ -240,11 +268,12 @@ fn ship(backup: &Backup, remote: &Remote, stopping: &mpsc::Receiver<()>) -> Resu
             }
             stepped
         });
-        let is_due = is_stopping || before != (shipper.status().restorable, shipper.is_uploading());
-        if is_due {
+
+        let must_save = is_stopping || before != (shipper.status().restorable, shipper.is_uploading());
+        if must_save {
             note.carryover = shipper.carryover();
         }
-        if is_due && note != saved {
+        if must_save && note != saved {
             match note.save(engine.disk().as_ref(), engine.config()) {
                 Ok(()) => saved.clone_from(&note),
                 Err(error) => log::warning!(
@@ -253,18 +282,23 @@ fn ship(backup: &Backup, remote: &Remote, stopping: &mpsc::Receiver<()>) -> Resu
                 ),
             }
         }
+
         *backup.state.error.lock() = stepped.as_ref().err().cloned();
         publish(backup, &mut shipper, stepped.is_ok());
         if is_stopping {
             return stepped.map(drop);
         }
-        due = Instant::now()
-            + stepped.map(Duration::from_millis).unwrap_or_else(|error| {
+
+        let next_pause = match stepped {
+            Ok(pause_ms) => Duration::from_millis(pause_ms),
+            Err(error) => {
                 backup.metrics.balsa_backup_failures_total.inc();
                 log::warning!("failed to write the backup; will retry", "error" = error.to_string());
                 // A failure of the upkeep must not hold up the remaining entries.
                 if shipper.is_behind() { Duration::ZERO } else { config.interval }
-            });
+            }
+        };
+        due = Instant::now() + next_pause;
     }
 }
 
@@ -274,6 +308,7 @@ fn publish(backup: &Backup, shipper: &mut Shipper, has_succeeded: bool) {
         backup.metrics.balsa_backup_losses_total.add(warning.is_loss().into());
         log::warning!("the backup needs attention", "reason" = warning.to_string());
     }
+
     let mut status = shipper.status();
     status.problem = status.problem.or((!has_succeeded).then_some(Problem::Failing));
     let before = std::mem::replace(&mut *backup.state.status.lock(), status);
@@ -283,10 +318,14 @@ fn publish(backup: &Backup, shipper: &mut Shipper, has_succeeded: bool) {
     if status.base_ms.is_some() && status.base_ms != before.base_ms {
         log::info!("the backup has a base", "timeline" = status.timeline);
     }
+
     *backup.state.position.lock() = shipper.position().filter(|_| has_succeeded).cloned();
     let mut progress = backup.state.progress.lock();
-    (progress.needed_index, progress.busy_ms) = (shipper.needed_index(), None);
-    progress.stuck_ms.take_if(|_| has_succeeded || status.index != before.index);
+    progress.needed_index = shipper.needed_index();
+    progress.busy_ms = None;
+    if has_succeeded || status.index != before.index {
+        progress.stuck_ms = None;
+    }
     progress.baseless_ms =
         status.base_ms.is_none().then(|| progress.baseless_ms.unwrap_or_else(BackupState::steady_ms));
     progress.hold_log(&backup.engine);

@@ -9,6 +9,9 @@ use objects::Remote;
 use prost::Message;
 use settings::Config;
 
+/// Limit on the bytes that are read from the file.
+const FILE_BYTES_MAX: u64 = 16 << 20;
+
 /// The content of the file `member/backup`.
 #[derive(Clone, PartialEq, Message)]
 pub struct Note {
@@ -32,7 +35,7 @@ impl Note {
     pub fn load(config: &Config) -> Note {
         let read = || {
             let file = OsDisk.open(&path(config), Open::read()).ok()?;
-            let mut bytes = vec![0; file.len().ok()?.min(16 << 20) as usize];
+            let mut bytes = vec![0; file.len().ok()?.min(FILE_BYTES_MAX) as usize];
             let len = file.read_at(&mut bytes, 0).ok()?;
             Note::decode(&bytes[..len]).ok()
         };
@@ -49,7 +52,7 @@ impl Note {
         disk.sync_dir(&config.member_dir())
     }
 
-    /// Fails if the file system of a directory is not mounted. The disk below it must not stand in for it.
+    /// Fails if the file system of a backup directory is not mounted. The backup must not go to the disk below it.
     pub fn check_mount(
         &mut self,
         config: &Config,
@@ -63,6 +66,7 @@ impl Note {
             };
             remote.check_configured_mount().map_err(advise)?;
         }
+
         let known = Path::new(&self.mount_point);
         if known != current
             && known.starts_with(&current)

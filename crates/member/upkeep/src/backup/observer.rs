@@ -19,17 +19,21 @@ const COPY_GROWTH_MIN_BYTES: u64 = 64 << 20;
 /// Records marks, holds the WAL, updates the metrics, and limits the cost of a pinned copy, until the member stops.
 pub async fn run(backup: Arc<Backup>) {
     let engine = &backup.engine;
-    let (mut marked, mut unpinned_bytes) = (0, engine.store().size_in_use_bytes());
+    let mut marked = 0;
+    let mut unpinned_bytes = engine.store().size_in_use_bytes();
     let mut slow_ms = SLOW_STEP_MS;
+
     while !engine.is_stopping() {
         if engine.store().applied_index() > marked
             && let Ok(mark) = state::mark(engine).await
         {
             marked = mark.index;
             // Both clocks are read at once, so that a delay of this task does not look like a jump.
-            let (time_ms, steady_ms) = (BackupState::now_ms() + 1, BackupState::steady_ms());
+            let time_ms = BackupState::now_ms() + 1;
+            let steady_ms = BackupState::steady_ms();
             backup.state.marks.lock().add(Mark { time_ms, ..mark }, steady_ms);
         }
+
         backup.state.progress.lock().hold_log(engine);
         let busy_since_ms = backup.state.progress.lock().busy_ms;
         let busy_ms = busy_since_ms.map_or(0, |since_ms| BackupState::steady_ms() - since_ms);
@@ -43,6 +47,7 @@ pub async fn run(backup: Arc<Backup>) {
         } else if busy_ms < SLOW_STEP_MS {
             slow_ms = SLOW_STEP_MS;
         }
+
         update_metrics(&backup);
         if !keeps_copy(&backup, unpinned_bytes) {
             unpinned_bytes = engine.store().size_in_use_bytes();
@@ -52,10 +57,12 @@ pub async fn run(backup: Arc<Backup>) {
 }
 
 fn update_metrics(backup: &Backup) {
-    let (status, metrics) = (*backup.state.status.lock(), &backup.metrics);
+    let status = *backup.state.status.lock();
+    let metrics = &backup.metrics;
     if status.base_ms.is_some() {
         backup.state.marks.lock().release(status.index);
     }
+
     let seconds = |time_ms: Option<u64>| (time_ms.unwrap_or(0) / 1000) as f64;
     metrics.balsa_backup_lag_seconds.set(backup.state.lag_seconds());
     metrics.balsa_backup_last_base_timestamp_seconds.set(seconds(status.base_ms));
@@ -74,6 +81,8 @@ fn keeps_copy(backup: &Backup, unpinned_bytes: u64) -> bool {
     let growth_max = (unpinned_bytes / 2).max(COPY_GROWTH_MIN_BYTES).min(room_bytes / 2);
     let has_grown = engine.store().size_held_bytes() > unpinned_bytes + growth_max;
     let mut copy = backup.state.copy.lock();
-    copy.take_if(|(_, timer)| has_grown || timer.is_stalled());
+    if copy.as_ref().is_some_and(|(_, timer)| has_grown || timer.is_stalled()) {
+        *copy = None;
+    }
     copy.is_some()
 }

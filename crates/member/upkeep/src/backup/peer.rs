@@ -9,5 +9,6 @@ pub const PATH: &str = "/balsa/backup/1/position";
 
 /// Asks a member for the last log object that it has seen.
 pub async fn position(peers: &Peers, of: &store::Member) -> Option<Position> {
-    Position::decode(peers.ask(of, PATH).await.ok()?.filter(|body| !body.is_empty())?).ok()
+    let body = peers.ask(of, PATH).await.ok()?.filter(|body| !body.is_empty())?;
+    Position::decode(body).ok()
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use engine::Engine;
 
-/// Time between two looks at the growth of a WAL with long segments.
+/// Interval at which the growth of a WAL with long segments is checked.
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(250);
 /// A burst of writes takes at least this long for each byte.
 const BURST_SECONDS_PER_BYTE: f64 = 2e-9;
@@ -44,8 +44,11 @@ impl<'a> LogPressure<'a> {
         self.waits = stats.backup_waits.load(Relaxed);
     }
 
-    /// A small volume keeps about twenty segments, so the backup must notice a burst within the first eight.
+    /// Returns the interval at which [`LogPressure::is_high`] must be checked. A small volume keeps about twenty segments,
+    /// so the backup must notice a burst within the first eight.
     pub fn poll_interval(&self) -> Duration {
-        Duration::from_secs_f64(16.0 * self.growth_bytes * BURST_SECONDS_PER_BYTE).min(POLL_INTERVAL_MAX)
+        const HALF_SEGMENTS: f64 = 16.0;
+        Duration::from_secs_f64(HALF_SEGMENTS * self.growth_bytes * BURST_SECONDS_PER_BYTE)
+            .min(POLL_INTERVAL_MAX)
     }
 }

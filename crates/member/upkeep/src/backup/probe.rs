@@ -10,7 +10,7 @@ pub type BackupProbe = Arc<dyn Fn() -> BackupContent + Send + Sync>;
 
 /// What a member without data finds in its backup.
 pub enum BackupContent {
-    /// It can be read and written, and no cluster has written to it. Or none is configured.
+    /// The backup can be read and written, and no cluster has written to it. Also used if no backup is configured.
     Empty,
     /// A cluster has written to it.
     History { last_timeline: u64 },

@@ -43,6 +43,7 @@ impl<'a> MemberSource<'a> {
         let own_index_min = if may_be_copy { engine.applied().index() } else { 0 };
         MemberSource { engine, own_index_min, backup, remote, tail, comparison: 0, generation: 0 }
     }
+
     /// Waits for a request to the member, until the backup is canceled.
     pub fn wait<T>(&self, request: impl Future<Output = Result<T, Status>>) -> Result<T, Error> {
         let failed =
@@ -144,6 +145,7 @@ impl Source for MemberSource<'_> {
     fn is_replayable_after(&mut self, mut index: u64) -> Result<bool, Error> {
         let switch = self.engine.database().last_switch();
         let switch = switch.map_err(|error| Error::Failed(format!("{error}; check the data directory")))?;
+
         let now = self.mark()?;
         while index < switch.min(now.index) {
             let entries = self.entries(index + 1, now, OBJECT_BYTES)?;

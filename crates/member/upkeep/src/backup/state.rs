@@ -10,7 +10,7 @@ use engine::status::Status;
 use parking_lot::Mutex;
 use raft::Index;
 
-/// Intervals, and a time in addition, for which the WAL is held for a store that fails.
+/// For a store that fails, the WAL is held for this many intervals plus [`HOLD_MIN`].
 const HOLD_INTERVALS: u32 = 3;
 const HOLD_MIN: Duration = Duration::from_secs(60);
 
@@ -31,7 +31,7 @@ pub struct BackupState {
     pub copy: Mutex<Option<(PinnedCopy, StallTimer)>>,
 }
 
-/// How the backup thread gets on. Times are those of [`BackupState::steady_ms`].
+/// The progress of the backup thread. Times are those of [`BackupState::steady_ms`].
 #[derive(Clone, Copy, Default)]
 pub struct Progress {
     /// See [`backup::Shipper::needed_index`].
@@ -65,7 +65,7 @@ impl Progress {
 }
 
 impl BackupState {
-    /// Returns the time on a clock that nobody sets.
+    /// Returns the time of a monotonic clock.
     pub fn steady_ms() -> u64 {
         static START: LazyLock<Instant> = LazyLock::new(Instant::now);
         START.elapsed().as_millis() as u64

@@ -22,6 +22,7 @@ impl Journal {
     pub(super) fn write(&mut self, engine: &Engine, faults: &BTreeSet<Fault>, now: Instant) {
         let peer = |fault: &Fault| fault.peer.map(|id| id.to_string()).unwrap_or_default();
         let serves = !faults.iter().any(|fault| fault.is_sick);
+
         self.open.retain(|fault| {
             // A fault that has turned into another of the same member or link is not over.
             let lasts =
@@ -36,6 +37,7 @@ impl Journal {
             }
             lasts
         });
+
         self.warned_at.retain(|_, at| now - *at < REPEAT);
         for fault in faults {
             if self.warned_at.contains_key(fault) {

@@ -63,7 +63,8 @@ impl Faults {
 impl Feature for Faults {
     fn run(self: Arc<Self>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            let (mut observer, mut journal) = (Observer::default(), Journal::default());
+            let mut observer = Observer::default();
+            let mut journal = Journal::default();
             let mut sickness = self.engine.leadership().subscribe_sickness();
             let mut rounds = tokio::time::interval(INTERVAL);
             rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);

@@ -30,12 +30,19 @@ struct Link {
 
 impl Link {
     fn observe(&mut self, received_bytes: u64, is_probe_slow: bool) -> Option<Cause> {
-        let is_silent = std::mem::replace(&mut self.received_bytes, received_bytes) == received_bytes;
+        let is_silent = received_bytes == self.received_bytes;
+        self.received_bytes = received_bytes;
         self.silent_rounds = if is_silent { self.silent_rounds.saturating_add(1) } else { 0 };
         self.lossy_rounds_left =
             if is_probe_slow { LOSSY_ROUNDS } else { self.lossy_rounds_left.saturating_sub(1) };
-        let silent = (self.silent_rounds >= SILENT_ROUNDS).then_some(Cause::SilentPeer);
-        silent.or((self.lossy_rounds_left > 0).then_some(Cause::LossyLink))
+
+        if self.silent_rounds >= SILENT_ROUNDS {
+            Some(Cause::SilentPeer)
+        } else if self.lossy_rounds_left > 0 {
+            Some(Cause::LossyLink)
+        } else {
+            None
+        }
     }
 }
 
@@ -64,6 +71,7 @@ impl Observer {
             Cause::MissingEntries => no_room.unwrap_or(Cause::MissingEntries),
             cause => cause,
         });
+
         let lost_at = *engine.stats().appends_lost_at.lock();
         let lost = lost_at.filter(|at| at.elapsed() < LOST_APPENDS_PERIOD).map(|_| Cause::LostAppends);
         let leader = engine.leadership().soft_state().leader;
@@ -75,8 +83,9 @@ impl Observer {
                 peer: (cause == Cause::MissingEntries && !leader.is_none()).then_some(leader),
                 is_sick: sick == Some(cause),
             });
-        let narrow = engine.peers().with_small_segments().into_iter().map(|id| (id, Cause::WrongMtu));
-        let of_peers = self.peers.iter().map(|(&id, &cause)| (id, cause)).chain(narrow);
+
+        let wrong_mtu = engine.peers().with_small_segments().into_iter().map(|id| (id, Cause::WrongMtu));
+        let of_peers = self.peers.iter().map(|(&id, &cause)| (id, cause)).chain(wrong_mtu);
         own.chain(of_peers.map(|(id, cause)| Fault { cause, peer: Some(id), is_sick: false })).collect()
     }
 
@@ -102,6 +111,7 @@ impl Observer {
         let Ok(Ok(status)) = tokio::time::timeout(INTERVAL, engine.node_status()).await else {
             return BTreeMap::new();
         };
+
         self.commits.push_back(status.committed);
         let due = if self.commits.len() > LAG_ROUNDS { self.commits.pop_front() } else { None };
         let lagging = status.peers.iter().filter(|peer| peer.id != status.id && Some(peer.matched) < due);

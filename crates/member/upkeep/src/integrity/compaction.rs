@@ -27,10 +27,13 @@ pub struct Tally {
 impl Tally {
     /// `hashes` has every member that counts for a majority. A hash of other revisions than `own` counts as missing.
     pub fn new(own: Hash, hashes: impl Iterator<Item = (u64, Option<Hash>)>) -> Tally {
-        let mut tally = Tally { own: own.1, members: 0, by_hash: BTreeMap::new() };
+        let (own_compact_revision, own_hash) = own;
+        let mut tally = Tally { own: own_hash, members: 0, by_hash: BTreeMap::new() };
         for (id, hash) in hashes {
             tally.members += 1;
-            if let Some((_, hash)) = hash.filter(|hash| hash.0 == own.0) {
+            if let Some((compact_revision, hash)) = hash
+                && compact_revision == own_compact_revision
+            {
                 tally.by_hash.entry(hash).or_default().push(id);
             }
         }

@@ -40,6 +40,7 @@ pub async fn initial_check(engine: &Arc<Engine>) -> Result<(), String> {
         "local-member-id" = local.clone(),
         "timeout" = hash_timeout(engine.request_timeout(), engine.store().size_in_use_bytes())
     );
+
     let failed = |reason: &str| format!("{local} failed to fetch hash ({reason})");
     let kv = engine.store().kv().clone();
     let own = match engine.background().run(move || kv.hash_kv(0)).await {
@@ -54,6 +55,7 @@ pub async fn initial_check(engine: &Arc<Engine>) -> Result<(), String> {
         Some(Err(error)) => return Err(failed(&error.to_string())),
         None => return Err(failed("the member is stopping")),
     };
+
     let mut differ = false;
     for peer in peer_hashes(engine, own.hash_revision).await {
         let Some(theirs) = peer.hash.filter(|theirs| theirs.hash != own.hash) else { continue };
@@ -67,9 +69,10 @@ pub async fn initial_check(engine: &Arc<Engine>) -> Result<(), String> {
         }
         differ |= same_compaction;
         log::warning!(
-            match same_compaction {
-                true => "found different hash values from remote peer",
-                false => "found different compact revision values from remote peer",
+            if same_compaction {
+                "found different hash values from remote peer"
+            } else {
+                "found different compact revision values from remote peer"
             },
             "local-member-id" = local.clone(),
             "local-member-revision" = own.hash_revision,
@@ -82,6 +85,7 @@ pub async fn initial_check(engine: &Arc<Engine>) -> Result<(), String> {
             "remote-peer-hash" = theirs.hash
         );
     }
+
     if differ {
         return Err(format!("{local} found data inconsistency with peers"));
     }
@@ -109,6 +113,7 @@ pub async fn run(engine: Arc<Engine>) {
             "interval" = interval
         );
     }
+
     let check_all = async {
         while wait_as_leader(&engine, periodic).await {
             if let Err(reason) = periodic_check(&engine).await {
@@ -141,6 +146,7 @@ async fn periodic_check(engine: &Engine) -> Result<(), String> {
     let peers = peer_hashes(engine, before.hash_revision).await;
     engine.linearize().await.map_err(|status| status.message.into_owned())?;
     let after = hash(engine, 0).await?;
+
     if let Some((id, reason)) = find_corrupt_member(engine.id(), &before, &after, &peers) {
         log::warning!(
             reason,
@@ -192,9 +198,11 @@ async fn compact_check(engine: &Engine, checked_revision: &mut i64) {
         "local-member-id" = hex(engine.id()),
         "timeout" = hash_timeout(engine.request_timeout(), engine.store().size_in_use_bytes())
     );
+
     let mut hashes = engine.store().kv().compaction_hashes();
     hashes.retain(|hash| hash.hash_revision > *checked_revision);
     hashes.sort_by_key(|hash| std::cmp::Reverse(hash.hash_revision));
+
     let mut compared = 0;
     for own in &hashes {
         compared += 1;
@@ -272,6 +280,7 @@ async fn peer_hashes(engine: &Engine, revision: i64) -> Vec<Peer> {
         if other.is_learner && matches!(response, Err(RequestError::Refused(StatusCode::CONFLICT, _))) {
             continue;
         }
+
         let hash = response.inspect_err(|error| {
             log::warning!(
                 "failed hash kv request",

@@ -76,21 +76,28 @@ async fn run_as_learner(integrity: &Integrity) {
     }
 }
 
+/// Compares after each entry that may have had another result on the Go voters. Never returns.
 async fn run_as_voter(integrity: &Integrity) {
     let store = integrity.engine.store();
     let mut pause = Duration::ZERO;
     let mut is_due = false;
     let mut seen_revision = store.revision();
-    let mut roles = (0, false);
+    let mut seen_auth_revision = 0;
+    let mut roles_may_diverge = false;
     loop {
         sleep(pause.max(POLL)).await;
         let auth = store.auth();
-        if roles.0 != auth.revision {
-            roles = (auth.revision, auth.may_diverge());
+        if auth.revision != seen_auth_revision {
+            seen_auth_revision = auth.revision;
+            roles_may_diverge = auth.may_diverge();
         }
+
         is_due |= store.take_divergence_risk();
         let revision = store.revision();
-        is_due |= roles.1 && std::mem::replace(&mut seen_revision, revision) != revision;
+        if roles_may_diverge && revision != seen_revision {
+            seen_revision = revision;
+            is_due = true;
+        }
         if !is_due {
             pause = Duration::ZERO;
             continue;
@@ -112,6 +119,7 @@ async fn compare_voter(integrity: &Integrity) -> Option<Outcome> {
     if engine.database().data_status().is_damaged() {
         return None;
     }
+
     let (voters, silent_count) = go_voters(engine).await;
     let is_quorum = |count| count > engine.store().members().voters().count() / 2;
     if is_quorum(voters.len()) {
@@ -135,6 +143,7 @@ pub async fn compare_learner(integrity: &Integrity) {
     if !engine.is_learner() || engine.database().data_status().is_damaged() {
         return;
     }
+
     let (voters, _) = go_voters(engine).await;
     if voters.is_empty() {
         if let Some(results) = integrity.go_comparisons.lock().as_mut() {
@@ -154,6 +163,7 @@ async fn compare(integrity: &Integrity, voters: &[store::Member]) -> Outcome {
         sleep(RECHECK_DELAY).await;
         outcome = compare_hashes(engine, voters).await;
     }
+
     if matches!(outcome, Outcome::Differs(_)) {
         mark_wrong(integrity, before).await;
     }
@@ -174,6 +184,7 @@ async fn go_voters(engine: &Engine) -> (Vec<store::Member>, usize) {
             None => silent_count += 1,
         }
     }
+
     let leader = engine.leadership().soft_state().leader.0;
     voters.shuffle(&mut rand::rng());
     voters.sort_by_key(|voter| voter.id == leader);
@@ -200,6 +211,7 @@ async fn compare_hashes(engine: &Engine, voters: &[store::Member]) -> Outcome {
             break;
         }
     }
+
     let voter_count = engine.store().members().voters().count();
     match judge(own.hash_revision, own.hash, &answers, voter_count) {
         // Without a live key, etcd's hash includes whatever a running compaction has not deleted yet.
@@ -234,6 +246,7 @@ async fn ask(
             }
             theirs => theirs?,
         };
+
     let has_more = || theirs.revision() > engine.store().revision();
     if has_more() && engine.linearize().await.is_ok() && has_more() {
         return Ok(Some(Answer::MoreRevisions));
@@ -276,6 +289,7 @@ async fn mark_wrong(integrity: &Integrity, before: DataStatus) {
     let database = engine.database().clone();
     let after = DataStatus { condition: Condition::Wrong, ..before.clone() };
     let saved = engine.background().run(move || database.record_status(&before, after)).await;
+
     if let Some(Err(error)) = saved {
         log::warning!(
             "failed to save the result of a comparison; check the disk",
@@ -301,18 +315,17 @@ fn report(integrity: &Integrity, outcome: Outcome) {
         Outcome::Differs(revision) => {
             results.problem =
                 Some(format!("the keys differ from those of the voters at revision {revision}"));
-            let text = match engine.is_learner() {
-                true => {
-                    "the keys of this learner differ from those of the Go voters; do not promote it. Run \
-                         'etcdctl endpoint hashkv --cluster --explain', and then remove the learner"
-                        .into()
-                }
-                false => format!(
+            let text = if engine.is_learner() {
+                "the keys of this learner differ from those of the Go voters; do not promote it. Run \
+                 'etcdctl endpoint hashkv --cluster --explain', and then remove the learner"
+                    .into()
+            } else {
+                format!(
                     "the keys of this member differ from those of the Go voters, so it serves none. Replace it before you \
                      switch another member: stop it, move its data directory away, and run '{}' on the endpoints of the \
                      others. See docs/differences.md#requests-that-split-a-mixed-cluster",
                     replica::replace_command(&engine.config().name)
-                ),
+                )
             };
             log::error!(text, "revision" = revision);
         }

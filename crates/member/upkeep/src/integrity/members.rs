@@ -18,7 +18,7 @@ const CALL_PAUSE: Duration = Duration::from_millis(250);
 const CONFLICT_INTERVAL: Duration = Duration::from_secs(5);
 const LEARNERS_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Returns when the lists of other members end this one.
+/// Returns a finding as soon as the member lists of other members show that this member must stop.
 pub async fn watch(integrity: &Integrity) -> Finding {
     tokio::select! {
         finding = watch_unknown_peers(integrity) => finding,
@@ -35,12 +35,14 @@ pub async fn ask_last_cluster(engine: &Engine) -> Result<(), String> {
             return Err(Finding::SecondCluster.explain(engine.database().member_name()));
         }
     }
+
     // If the file stays, the next start asks again.
     let _ = engine.database().set_other_cluster_urls(&[]);
     Ok(())
 }
 
-/// A request proves nothing, so the caller is called back.
+/// Looks for a second cluster among the unknown peers that call this member. A request alone proves nothing, so each
+/// caller is called back.
 async fn watch_unknown_peers(integrity: &Integrity) -> Finding {
     let engine = &*integrity.engine;
     let own_urls = &engine.peers().identity().urls;
@@ -59,6 +61,7 @@ async fn watch_unknown_peers(integrity: &Integrity) -> Finding {
                 "reason" = finding.explain(engine.database().member_name()),
                 "remote-peer-urls" = &urls
             );
+
             if finding.reaction(Purpose::Serve) == Reaction::Stop {
                 // Without the file, the next run waits to be called.
                 let _ = engine.database().set_other_cluster_urls(&others);
@@ -78,10 +81,9 @@ async fn judge(engine: &Engine, caller: u64, urls: &[String]) -> Option<(Finding
     engine.linearize().await.ok()?;
     let bootstrapped = engine.database().data_status().log_status.bootstrapped;
     let has_data = engine.store().kv().current_revision() > 1;
-    Some((
-        Finding::of_other_cluster(&other, caller, &engine.store().members(), bootstrapped, has_data)?,
-        other,
-    ))
+    let finding =
+        Finding::of_other_cluster(&other, caller, &engine.store().members(), bootstrapped, has_data)?;
+    Some((finding, other))
 }
 
 /// Returns the cluster at `urls`, if it lists this member.

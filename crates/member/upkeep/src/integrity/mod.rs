@@ -113,7 +113,8 @@ impl Integrity {
         *self.requested.borrow()
     }
 
-    /// Takes over the result of another member's comparison, if this one has read its file for it. That clears no doubt.
+    /// Adopts the result of another member's comparison, if this member has read its file for that comparison. This does
+    /// not clear a finding of damage or a dispute.
     fn accept_confirmation(&self, index: Index) {
         if self.digested.lock().take_if(|own| *own == index).is_some() {
             self.is_confirmed.store(true, Ordering::Relaxed);
@@ -174,6 +175,7 @@ impl Integrity {
             let _ = self.engine.background().run(move || database.end_dispute(member)).await;
             self.request_comparison();
         }
+
         let (sender, receiver) = oneshot::channel();
         let deliver = Box::new(move |pinned| drop(sender.send(pinned)));
         // If the member stops, the request is dropped, which ends the wait.
@@ -189,6 +191,7 @@ impl Integrity {
             () = timeout => None,
             () = self.engine.wait_stopping() => None,
         };
+
         let pinned = pinned.filter(|_| !must_yield(&self.engine, with_copy));
         let is_pinned = pinned.is_some();
         if let Some(mut pinned) = pinned {
@@ -212,9 +215,10 @@ impl Integrity {
             pinned.state.digest(&|| caller.is_canceled() || must_end())
         });
         let digest = hashed.await?;
+
         *self.digested.lock() = matches!(digest, Ok(Some(_))).then_some(index);
-        if digest.is_err() && member != self.engine.id() && !self.engine.database().data_status().is_damaged()
-        {
+        let is_for_peer = member != self.engine.id();
+        if digest.is_err() && is_for_peer && !self.engine.database().data_status().is_damaged() {
             self.request_comparison();
         }
         digest.map_err(|error| error.to_string()).transpose()
@@ -224,7 +228,8 @@ impl Integrity {
     /// grown half the way to its quota.
     fn digest_limit(&self, with_copy: bool) -> impl Fn() -> bool + Send + use<> {
         const GROWTH_MIN_BYTES: u64 = 16 << 20;
-        let (engine, held_bytes) = (self.engine.clone(), self.engine.store().size_held_bytes());
+        let engine = self.engine.clone();
+        let held_bytes = self.engine.store().size_held_bytes();
         let room_bytes = engine.store().quota_bytes().unwrap_or(u64::MAX).saturating_sub(held_bytes);
         let bytes_max = held_bytes + (room_bytes / 2).max(GROWTH_MIN_BYTES);
         move || {
@@ -243,8 +248,8 @@ impl Integrity {
         if must_yield(&self.engine, false) {
             return None;
         }
-        let (state, must_end) =
-            (self.engine.with_store(|store| store.pin()).await.ok()?, self.digest_limit(false));
+        let state = self.engine.with_store(|store| store.pin()).await.ok()?;
+        let must_end = self.digest_limit(false);
         let hashed = self
             .engine
             .background()
@@ -290,7 +295,8 @@ impl Feature for Integrity {
 
     /// Like a stream of Raft messages, which also carries the data, a request must come from a current member.
     fn route<'a>(&'a self, request: &'a http::request::Parts) -> Route<'a> {
-        let (path, query) = (request.uri.path().strip_prefix(survey::PREFIX)?, request.uri.query());
+        let path = request.uri.path().strip_prefix(survey::PREFIX)?;
+        let query = request.uri.query();
         Some(Box::pin(serve_member(&self.engine, request, move |from| {
             routes::serve(self, from, path, query)
         })))
@@ -301,7 +307,7 @@ impl Feature for Integrity {
         self.metrics.all()
     }
 
-    /// A list that has shrunk to this member lets it found or restore a cluster, beside the one that has the data.
+    /// A list that has shrunk to this member lets it bootstrap or restore a cluster, beside the one that has the data.
     fn is_unready(&self) -> bool {
         !self.engine.config().members_file.is_empty() && self.has_conflict.load(Ordering::Relaxed)
     }

@@ -14,6 +14,7 @@ pub async fn serve(integrity: &Integrity, from: u64, path: &str, query: Option<&
     let (action, index) = path.split_once('/').unwrap_or((path, ""));
     let data_status = integrity.engine.database().data_status();
     let weighs_status = query == Some(WEIGHS_STATUS);
+
     let response = match (action, index.parse().map(Index)) {
         ("status", _) => json(&integrity.status()),
         ("pin", Ok(index)) => json(&integrity.pin_for(from, index, false).await),
@@ -53,6 +54,7 @@ fn copy(integrity: &Integrity, to: u64, index: Index) -> Option<Response<Body>> 
         "index" = index.0,
         "bytes" = bytes
     );
+
     let (body, sending) = copy.send(Bytes::new(), integrity.engine.stats().clone(), drop);
     tokio::spawn(async move {
         if let Err(error) = sending.await {

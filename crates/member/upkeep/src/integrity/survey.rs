@@ -20,7 +20,8 @@ use super::Integrity;
 
 /// Prefix of all paths. The number identifies the definition of [`store::Digest`].
 pub const PREFIX: &str = "/balsa/data/1/";
-/// Query of all requests. A sender without it takes every digest for that of a witness.
+/// Query of all requests. It shows that the sender weighs each digest by the data status of its member. A sender without
+/// it counts every digest as that of an independent, intact copy.
 pub const WEIGHS_STATUS: &str = "standing";
 /// Time for which a member waits for an entry that is not committed yet.
 pub const ENTRY_WAIT: Duration = Duration::from_secs(1);
@@ -132,7 +133,8 @@ impl<'a> Survey<'a> {
                 [],
             );
         }
-        // A member without a data status counts as a witness of the same history.
+
+        // A member without a data status counts as an independent copy of the same history.
         let first_request = own
             .into_iter()
             .chain(self.statuses())
@@ -155,25 +157,34 @@ impl<'a> Survey<'a> {
         let Some(index) = self.pin(local, highest(|status| status.applied), &roster).await else {
             return Comparison::new(Index(0), roster);
         };
-        let (path, timeout) =
-            (format!("digest/{index}"), digest_timeout(highest(|status| status.size_bytes)));
+
+        let path = format!("digest/{index}");
+        let timeout = digest_timeout(highest(|status| status.size_bytes));
         let (mut digests, own) = tokio::join!(self.call_all(&path, timeout), async {
             local?.digest_for(self.identity.id.0, index).await
         });
+
         // A member may have installed a snapshot since its first status.
         let statuses = self.call_all::<Status>("status", TIMEOUT).await;
         digests.retain(|id, _| statuses.contains_key(id));
         for (id, Status { data_status, members, .. }) in statuses {
-            data_status.into_iter().for_each(|data_status| roster.add(id, data_status, &members));
+            if let Some(data_status) = data_status {
+                roster.add(id, data_status, &members);
+            }
         }
+
         let mut comparison = Comparison::new(index, roster);
-        digests.into_iter().for_each(|(id, digest)| comparison.add(id, Ok(digest)));
-        own.into_iter().for_each(|digest| comparison.add(self.identity.id.0, digest));
+        for (id, digest) in digests {
+            comparison.add(id, Ok(digest));
+        }
+        if let Some(digest) = own {
+            comparison.add(self.identity.id.0, digest);
+        }
         comparison
     }
 
-    /// Asks the members to compare whose data status `comparison` has shown to be outdated, and tells the others that they
-    /// need not.
+    /// Requests a comparison from each member whose data status `comparison` has shown to be outdated. Tells the members
+    /// that it has confirmed that they need none.
     pub async fn alert(&self, comparison: &Comparison) {
         let unaware: Vec<_> = comparison.unaware_members().filter_map(|id| self.peers.get(&id)).collect();
         join_all(unaware.iter().map(|(url, _)| self.call::<u64>(url, "compare", TIMEOUT))).await;
@@ -184,10 +195,12 @@ impl<'a> Survey<'a> {
 
     /// Returns an index at which enough members for a quorum have pinned their state.
     async fn pin(&self, local: Option<&Integrity>, mut newest: u64, roster: &Roster) -> Option<Index> {
-        let (quorum, may_lag) = (roster.quorum(), roster.needs_digests(self.identity.id.0));
+        let quorum = roster.quorum();
+        let may_lag = roster.needs_digests(self.identity.id.0);
         if self.peers.is_empty() || self.peers.len() + usize::from(local.is_some()) < quorum {
             return None;
         }
+
         let mut rendezvous = Rendezvous::default();
         for _ in 0..ATTEMPTS_MAX {
             let index = rendezvous.next_index(newest);
@@ -198,10 +211,9 @@ impl<'a> Survey<'a> {
             let all = || others.values().chain(&own);
             // Another attempt helps a member that was ahead, but not one that lags.
             let was_late = all().any(|response| !response.is_pinned && response.applied >= index.0);
-            if !was_late
-                && own.iter().all(|own| own.is_pinned || may_lag)
-                && all().filter(|response| response.is_pinned).count() >= quorum
-            {
+            let is_own_ready = own.as_ref().is_none_or(|own| own.is_pinned || may_lag);
+            let pinned_count = all().filter(|response| response.is_pinned).count();
+            if !was_late && is_own_ready && pinned_count >= quorum {
                 return Some(index);
             }
             newest = all().map(|response| response.applied).max()?;

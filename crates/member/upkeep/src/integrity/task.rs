@@ -25,6 +25,7 @@ pub async fn run(integrity: &Integrity) {
             "marker" = log::Value::text(engine.config().snap_path().join("db.needs-repair").display())
         );
     }
+
     let poll = async {
         loop {
             sleep(POLL).await;
@@ -32,6 +33,7 @@ pub async fn run(integrity: &Integrity) {
             notice_damage(integrity).await;
         }
     };
+
     let schedule =
         Schedule::new(engine.id(), engine.config().auto_repair.then_some(integrity.repair_delay_ms));
     tokio::select! {
@@ -62,18 +64,21 @@ async fn compare_after_alarms(integrity: &Integrity) {
 
 /// Records damage that a request has met. A comparison then confirms or clears it.
 async fn notice_damage(integrity: &Integrity) {
-    let (engine, database) = (&integrity.engine, integrity.engine.database().clone());
+    let engine = &integrity.engine;
+    let database = integrity.engine.database().clone();
     let damage = engine.store().kv().peek_damage();
     let met = damage.as_ref().filter(|_| !database.data_status().is_damaged());
     let needs_comparison = database.take_comparison_request();
     record_loss(integrity, damage.as_ref()).await;
+
     if let Some(error) = met {
         log_damage(integrity, &error.to_string());
         // The comparison reports an error.
         let _ = engine.background().run(move || database.mark_unreadable()).await;
         engine.publish_status();
     }
-    // Until the data status has the damage, only the store's note keeps writes from running into it.
+
+    // Until the data status records the damage, only the store's own record of it keeps writes from running into it.
     if damage.is_some() {
         let latest = engine.store().kv().take_damage();
         record_loss(integrity, latest.as_ref()).await;
@@ -99,11 +104,13 @@ fn log_damage(integrity: &Integrity, reason: &str) {
     log::error!(text, "reason" = reason.to_owned(), "auto-repair" = engine.config().auto_repair);
 }
 
+/// Carries out the duties of `schedule`. Returns when the member must stop for a repair.
 async fn follow_until_repair(integrity: &Integrity, mut schedule: Schedule) {
     let engine = &integrity.engine;
     let started = Instant::now();
     let now_ms = || started.elapsed().as_millis() as u64;
-    let (mut requests, mut logged) = (integrity.requested.subscribe(), String::new());
+    let mut requests = integrity.requested.subscribe();
+    let mut logged = String::new();
     loop {
         let requested = *requests.borrow_and_update();
         if requested > *integrity.served.borrow() {
@@ -165,15 +172,18 @@ pub(super) async fn settle_difference(integrity: &Integrity) -> bool {
 
 async fn compare(integrity: &Integrity, must_read: bool) -> Comparison {
     let engine = &integrity.engine;
-    let (survey, database) = (integrity.survey().await, engine.database().clone());
+    let survey = integrity.survey().await;
+    let database = engine.database().clone();
     let before = database.data_status();
     let mut comparison = survey.compare(Some(integrity)).await;
+
     if must_read
         && !comparison.has_digest(engine.id())
         && let Some(digest) = integrity.digest_alone().await
     {
         comparison = Comparison::alone(comparison.roster().clone(), engine.id(), digest);
     }
+
     let damage = engine.store().kv().peek_damage();
     record_loss(integrity, damage.as_ref()).await;
     let after = comparison.status_after(engine.id());
@@ -183,6 +193,7 @@ async fn compare(integrity: &Integrity, must_read: bool) -> Comparison {
             "error" = error.to_string()
         );
     }
+
     engine.publish_status();
     integrity.update_metrics();
     if comparison.has_digest(engine.id()) {
@@ -200,16 +211,22 @@ async fn prepare_repair(integrity: &Integrity) -> Result<(), String> {
         let advice = "start all members. With two voters, remove this one and add a new one";
         return Err(format!("the others are no quorum without this member; {advice}"));
     }
-    let (database, size_bytes) = (engine.database().clone(), before.size_bytes());
+
+    let database = engine.database().clone();
+    let size_bytes = before.size_bytes();
     let checked = engine.background().run(move || database.check_repair(unix_seconds(), size_bytes)).await;
     checked.ok_or("the member stops")?.map_err(|error| error.to_string())?;
+
     // Each member claims the turn before it looks, so of two that do so at once, at least one sees the other.
     integrity.claims_turn.store(true, Ordering::SeqCst);
     let survey = integrity.survey().await;
     let has_turn = survey.roster(Some(&integrity.status())).can_spare(engine.id())
         && !survey.statuses().any(|status| status.claims_turn);
     integrity.claims_turn.store(has_turn, Ordering::SeqCst);
-    has_turn.then_some(()).ok_or_else(|| "another member is down or repairs itself; start all members".into())
+    if !has_turn {
+        return Err("another member is down or repairs itself; start all members".into());
+    }
+    Ok(())
 }
 
 /// Requests a comparison when a compaction has a hash that no quorum confirms. A compaction hashes the records anyway,
@@ -219,7 +236,8 @@ async fn check_compactions(integrity: &Integrity) {
     let mut compacted = engine.store().compaction_done();
     loop {
         sleep(POLL).await;
-        let before = std::mem::replace(&mut compacted, engine.store().compaction_done());
+        let before = compacted;
+        compacted = engine.store().compaction_done();
         if compacted == before {
             continue;
         }
@@ -235,12 +253,14 @@ async fn check_compactions(integrity: &Integrity) {
 
 async fn is_confirmed(integrity: &Integrity, revision: i64) -> bool {
     let engine = &integrity.engine;
-    // A compaction that began during another has no hash. A member that is so far behind must not make all read their files.
+    // A compaction that began during another has no hash. A member that is so far behind must not make all members read
+    // their files.
     let Some(own) = integrity.status().compactions.remove(&revision) else { return true };
     // The others may still be compacting, which reads as much as a digest.
     let deadline = Instant::now() + digest_timeout(engine.store().size_bytes());
     while Instant::now() < deadline {
-        let (survey, members) = (integrity.survey().await, engine.store().members());
+        let survey = integrity.survey().await;
+        let members = engine.store().members();
         let hash_of = |id| survey.statuses().find(|status| status.id == id)?.compactions.get(&revision);
         let hashes =
             members.voters().map(|id| (id, if id == engine.id() { Some(own) } else { hash_of(id).copied() }));
@@ -259,7 +279,8 @@ async fn is_confirmed(integrity: &Integrity, revision: i64) -> bool {
 
 fn report(integrity: &Integrity, comparison: &Comparison) {
     let engine = &integrity.engine;
-    let (index, verdict) = (comparison.index(), comparison.verdict(engine.id()));
+    let index = comparison.index();
+    let verdict = comparison.verdict(engine.id());
     match &verdict {
         Verdict::Undecided => return,
         Verdict::Intact if engine.store().members().list.len() == 1 => {

@@ -43,9 +43,8 @@ async fn name_values(integrity: &Integrity) {
 
 async fn watch_peers(integrity: &Integrity) {
     loop {
-        integrity
-            .engine
-            .set_has_intact_peer(!is_unreadable(integrity) || finds_intact_voter(integrity).await);
+        let has_intact_peer = !is_unreadable(integrity) || finds_intact_voter(integrity).await;
+        integrity.engine.set_has_intact_peer(has_intact_peer);
         sleep(POLL).await;
     }
 }

@@ -76,7 +76,8 @@ impl Members {
     }
 
     async fn follow_list(&self) {
-        let (engine, start) = (&self.engine, Instant::now());
+        let engine = &self.engine;
+        let start = Instant::now();
         let mut reconciler = Reconciler::new(membership::HOLD_MS);
         let mut asked = start;
         loop {
@@ -102,6 +103,7 @@ impl Members {
                 }
                 Ok(_) => Step::Rest,
             };
+
             if let Err(status) = self.execute(step).await {
                 log::warning!("failed to change the members; retrying", "error" = status.message.to_string());
             }
@@ -140,7 +142,9 @@ impl Members {
         let before = std::mem::replace(&mut *self.list.lock(), read.clone().ok());
         let list = read.map_err(|error| self.own_problem(Cause::BadFile(error)))?;
         if before.as_ref() != Some(&list) {
-            list.entries().iter().for_each(|listed| self.engine.peers().dialer().permit(&listed.peer_urls));
+            for listed in list.entries() {
+                self.engine.peers().dialer().permit(&listed.peer_urls);
+            }
             log::info!("read the members file", "members" = list.to_string());
         }
         Ok(list)
@@ -173,7 +177,8 @@ impl Members {
         }
     }
 
-    /// Returns `None` if the members have changed meanwhile, as they do while a founder applies its first entries.
+    /// Adds the answers of all members to `view`. Returns `None` if the members have changed meanwhile, as they do while a
+    /// member of a new cluster applies its first entries.
     async fn ask(&self, mut view: View) -> Option<View> {
         // The own name may not resolve yet.
         let own = view.members.iter().find(|member| member.id == view.own)?.peer_urls.clone();
@@ -262,10 +267,12 @@ impl Members {
             leader,
             applied: engine.applied().index(),
             log_end: (status.last_term.0, status.last_index.0),
-            data: match (data_status.is_damaged(), data_status.is_disputed()) {
-                (true, _) => Data::Damaged,
-                (false, true) => Data::Disputed,
-                (false, false) => Data::Sound,
+            data: if data_status.is_damaged() {
+                Data::Damaged
+            } else if data_status.is_disputed() {
+                Data::Disputed
+            } else {
+                Data::Sound
             },
             removed: engine.store().members().removed.iter().copied().collect(),
             waits_for: self.wait.lock().as_ref().map(|(wait, _)| wait.to_string()),

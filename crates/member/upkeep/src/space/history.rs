@@ -23,7 +23,7 @@ pub struct History {
 }
 
 impl History {
-    /// Never returns.
+    /// Compacts whenever history nearly fills the quota. Never returns.
     pub async fn keep(&self, engine: &Arc<Engine>) {
         let Some((quota, minimum)) = engine.store().quota_bytes().zip(minimum(engine)) else {
             return std::future::pending().await;
@@ -32,12 +32,14 @@ impl History {
             HistoryKeeper::new(quota, super::limits(engine).request_bytes, minimum.as_millis() as u64);
         let start = Instant::now();
         let now_ms = || start.elapsed().as_millis() as u64;
+
         loop {
             tokio::time::sleep(INTERVAL).await;
             keeper.set_quota(
                 engine.store().quota_bytes().unwrap_or(quota),
                 super::limits(engine).request_bytes,
             );
+
             let state = HistoryState::of(engine.store());
             let start_ms = now_ms();
             let Some(revision) = keeper.observe(start_ms, state, engine.leadership().is_leader()) else {
@@ -64,6 +66,7 @@ impl History {
         if engine.store().compact_revision() > revision {
             return true;
         }
+
         self.metrics.balsa_early_compactions_total.inc();
         *self.compacted_at.lock() = Some(Instant::now());
         log::warning!(
@@ -89,7 +92,7 @@ impl History {
     }
 }
 
-/// Returns `None` if the rule is off.
+/// Returns the time for which history is always kept, or `None` if early compaction is off.
 pub fn minimum(engine: &Engine) -> Option<Duration> {
     // The configuration was checked at the start.
     engine.config().compaction_minimum().ok().flatten()

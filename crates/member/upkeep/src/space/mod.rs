@@ -85,14 +85,17 @@ impl Feature for Space {
 
 /// Executes the decisions of the [`SpaceKeeper`]. Never waits for the disk, so that a hung disk does not keep the turn.
 async fn keep(Space { engine, turn, disk_free_bytes, .. }: &Space) {
-    let (mut keeper, start, mut work) =
-        (SpaceKeeper::new(engine.id(), limits(engine)), Instant::now(), JoinSet::new());
+    let mut keeper = SpaceKeeper::new(engine.id(), limits(engine));
+    let start = Instant::now();
+    let mut work = JoinSet::new();
     let now_ms = || start.elapsed().as_millis() as u64;
     let mut last_error = None;
+
     loop {
         tokio::time::sleep(if keeper.turn() == Turn::Idle { INTERVAL } else { TURN_INTERVAL }).await;
         work.try_join_next();
         keeper.set_limits(SpaceLimits { disk_free_bytes: *disk_free_bytes.lock(), ..limits(engine) });
+
         let is_defragmenting = !work.is_empty() || engine.is_defragmenting();
         let is_suspect = engine.database().data_status().is_suspect()
             || engine.store().alarms().is_active(proto::etcdserverpb::AlarmType::Corrupt);
@@ -102,13 +105,16 @@ async fn keep(Space { engine, turn, disk_free_bytes, .. }: &Space) {
         if !must_ask {
             continue;
         }
+
         let others = ask_turns(engine).await;
         match keeper.decide(now_ms(), &others) {
             None => {}
             Some(SpaceAction::Defragment) => drop(work.spawn(defragment(engine.clone()))),
             Some(SpaceAction::ClearAlarm(alarm)) => {
                 let error = clear_alarm(engine, alarm).await.err();
-                if let Some(error) = error.clone().filter(|_| error != last_error) {
+                if error != last_error
+                    && let Some(error) = error.clone()
+                {
                     log::warning!(
                         "the leader has not cleared this member's alarm NOSPACE; if it stays, run `etcdctl alarm disarm`",
                         "error" = error
@@ -133,17 +139,23 @@ async fn ask_turns(engine: &Engine) -> Vec<(u64, Turn)> {
 
 /// Keeps the [`OwnAlarmFile`] current, also without `--auto-defrag`, which the next start may have.
 async fn record_origin(engine: &Arc<Engine>) {
-    let (mut saved, mut has_failed) = (None, false);
+    let mut saved = None;
+    let mut has_failed = false;
     loop {
         let alarm = OwnAlarm::of(engine.store(), engine.id());
         if engine.wait_synced(alarm.map_or(0, |alarm| alarm.index.0)).await.is_err() {
             continue;
         }
-        if std::mem::replace(&mut saved, alarm) != alarm || has_failed {
+        if alarm != saved || has_failed {
+            saved = alarm;
             let file = own_alarm_file(engine);
             let Some(result) = engine.background().run(move || file.save(alarm)).await else { return };
-            if !std::mem::replace(&mut has_failed, result.is_err()) {
-                result.unwrap_or_else(log_unsaved);
+
+            // Only the first of consecutive failures is logged.
+            let had_failed = has_failed;
+            has_failed = result.is_err();
+            if !had_failed && let Err(error) = result {
+                log_unsaved(error);
             }
         }
         let _ = tokio::time::timeout(INTERVAL, engine.wait_nospace_raised()).await;
@@ -179,7 +191,8 @@ async fn clear_alarm(engine: &Engine, alarm: OwnAlarm) -> Result<(), String> {
 
 /// Unlike a defragmentation that a client requests, this one is not reported to the gRPC health service.
 async fn defragment(engine: Arc<Engine>) {
-    let (start, before) = (Instant::now(), engine.store().size_bytes());
+    let start = Instant::now();
+    let before = engine.store().size_bytes();
     log::info!(
         "starting automatic defragmentation",
         "current-db-size" = golang::size(before),
@@ -190,6 +203,7 @@ async fn defragment(engine: Arc<Engine>) {
         log::warning!("postponed automatic defragmentation", "error" = error.to_string());
         return;
     }
+
     engine.stats().metrics.etcd_disk_backend_defrag_duration_seconds.observe_time(start.elapsed());
     let after = engine.store().size_bytes();
     log::info!(

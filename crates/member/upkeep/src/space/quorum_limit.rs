@@ -28,7 +28,8 @@ pub async fn ask_voters(engine: &Engine) {
         }
 
         let limits = Some((engine.store().quota().without_keys().limit(), engine.volume_limit()));
-        if engine.leadership().has_leader() && std::mem::replace(&mut reported, limits) != limits {
+        if engine.leadership().has_leader() && limits != reported {
+            reported = limits;
             log_limits(engine);
         }
         let _ = tokio::time::timeout(INTERVAL, leadership.changed()).await;

@@ -29,11 +29,13 @@ pub async fn measure(space: &Space) {
     loop {
         let member = engine.clone();
         let work = move || {
-            let (volumes, config) = (member.measure_volumes(), member.config());
+            let volumes = member.measure_volumes();
+            let config = member.config();
             let dirs =
                 [("database", volumes.database, config.snap_path()), ("wal", volumes.log, config.wal_path())];
             dirs.map(|(name, volume, dir)| (name, volume, OsDisk.free_bytes(&dir)))
         };
+
         for (name, volume, free_bytes) in engine.background().run(work).await.into_iter().flatten() {
             if name == "database" {
                 *space.disk_free_bytes.lock() = *free_bytes.as_ref().unwrap_or(&u64::MAX);
