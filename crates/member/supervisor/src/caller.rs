@@ -68,7 +68,10 @@ impl Caller {
     pub fn report_end(&self, ended: Result<End, StartError>) {
         let end = match (ended, self.opened.take()) {
             (Ok(end), _) => end,
-            (Err(error), Some(opened)) => return drop(opened.send(Err(error))),
+            (Err(error), Some(opened)) => {
+                let _ = opened.send(Err(error));
+                return;
+            }
             (Err(_), None) if self.has_requested_stop() => End::Stopped,
             (Err(error), None) => End::Failed(Fatal::new("failed to restart the member", error, None)),
         };

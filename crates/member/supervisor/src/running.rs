@@ -26,7 +26,9 @@ struct JoinOnDrop(Option<JoinHandle<()>>);
 
 impl Drop for JoinOnDrop {
     fn drop(&mut self) {
-        let _ = self.0.take().map(JoinHandle::join);
+        if let Some(thread) = self.0.take() {
+            let _ = thread.join();
+        }
     }
 }
 
@@ -40,11 +42,14 @@ impl RunningMember {
     pub async fn start(config: Config, host: Host) -> Result<RunningMember, StartError> {
         // Dropped after the receivers, whose end tells the thread to stop.
         let mut thread = JoinOnDrop(None);
-        let (stop, (phases, phase)) = (Arc::new(Notify::new()), watch::channel(Phase::default()));
+        let stop = Arc::new(Notify::new());
+        let (phases, phase) = watch::channel(Phase::default());
         let (opened, result) = oneshot::channel();
         let caller = Caller::new(opened, stop.clone(), phases);
+
         let live = move || caller.report_end(steps::live(config, host, &caller).map_err(Error::into_boxed));
         thread.0 = Some(std::thread::Builder::new().name("member".into()).spawn(live)?);
+
         let info = result.await.unwrap_or_else(|_| Err("the start of the member has panicked".into()))?;
         Ok(RunningMember { info, stop, phase, _thread: thread })
     }
@@ -60,7 +65,9 @@ impl RunningMember {
         let is_enabled = current.lock().is_some();
         let flush = move |deadline| {
             let flusher = current.lock().clone();
-            flusher.into_iter().for_each(|flush| flush(deadline));
+            if let Some(flush) = flusher {
+                flush(deadline);
+            }
         };
         is_enabled.then(|| Arc::new(flush) as Flusher)
     }
@@ -71,7 +78,10 @@ impl RunningMember {
     /// The member has ended before.
     pub async fn ready(&self) -> Result<(), End> {
         let phase = self.wait_for(|phase| phase.was_ready || phase.end.is_some()).await;
-        phase.end.filter(|_| !phase.was_ready).map_or(Ok(()), Err)
+        match phase.end {
+            Some(end) if !phase.was_ready => Err(end),
+            _ => Ok(()),
+        }
     }
 
     /// Waits until the member has ended, and has closed its files and sockets.

@@ -110,6 +110,7 @@ impl<'a> Member<'a> {
         if !self.table.has_planned_repair() {
             self.last_end = Ok(End::Stopped);
         }
+
         self.current = inspect::current_settings(&self.config).await;
         let database = start::database(&(Arc::new(disk::OsDisk) as _), &self.config);
         Event::Inspected { needs_copy: self.table.may_repair() && database.needs_copy() }
@@ -145,6 +146,7 @@ impl<'a> Member<'a> {
         stops: &Stops,
     ) -> Result<Event, Error> {
         self.caller.report_start(&member);
+
         let mut ready_at = None;
         let on_ready = || {
             ready_at = Some(Instant::now());
@@ -184,15 +186,19 @@ impl<'a> Member<'a> {
         let repairer = self.repairer.get_or_insert_with(|| Repairer::begin(&self.current, &damage));
         tokio::time::sleep(pause).await;
 
-        let (failure, error) = Box::pin(repairer.attempt(&self.current)).await.err().unzip();
-        self.repair_error = error.map(|error| error.to_string());
-        Ok(Event::Repaired(failure.map_or(Ok(()), Err)))
+        let result = Box::pin(repairer.attempt(&self.current)).await;
+        self.repair_error = result.as_ref().err().map(|(_, error)| error.to_string());
+        Ok(Event::Repaired(result.map_err(|(failure, _)| failure)))
     }
 
     /// Reports a failed attempt to repair together with the `next` step, and frees the ports after the last attempt.
     fn conclude_attempt(&mut self, next: Step) {
-        self.repairer.take_if(|_| !matches!(next, Step::Repair(_)));
+        if !matches!(next, Step::Repair(_)) {
+            self.repairer = None;
+        }
+
         let Some(error) = self.repair_error.take() else { return };
+
         let (damage, finding) = self.damage();
         match next {
             Step::Repair(_) => {
@@ -215,7 +221,7 @@ impl<'a> Member<'a> {
             let result = inspect::recover(&self.config, &recovery).await;
             self.recoveries.record(recovery, &result);
         }
-        // If it has failed halfway, the start refuses the files, and the member waits before it tries again.
+        // If the recovery has failed halfway, the start refuses the files, and the member waits before it tries again.
         Ok(self.inspect_database().await)
     }
 
@@ -235,7 +241,7 @@ impl<'a> Member<'a> {
         self.failure().unwrap_or_else(marked)
     }
 
-    /// Returns what has ended the last start or run, unless the member has stopped in good order.
+    /// Returns what has ended the last start or run, unless the member has stopped cleanly.
     fn failure(&self) -> Option<(String, Option<Finding>)> {
         Some(match &self.last_end {
             Ok(End::Stopped) => return None,

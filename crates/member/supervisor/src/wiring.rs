@@ -33,14 +33,18 @@ pub async fn start(
     listeners::generate_certificates(&mut config).map_err(Error::other)?;
     let audit = AuditLog::open(&config.audit, service::PATHS).map_err(Error::other)?;
     let config = Arc::new(config);
+
     let started = async {
-        let (upkeep, observer, mut tracer) = (Upkeep::open(&config)?, tokens.clone(), None);
+        let upkeep = Upkeep::open(&config)?;
+        let observer = tokens.clone();
+        let mut tracer = None;
         let hooks = Hooks {
             on_token_change: Arc::new(move |change| observer.observe(change)),
             holds_log: upkeep.holds_log(),
         };
         let mut on_bound = || tracer = Tracer::start(&config.tracing);
         let opened = start::open(config.clone(), &host, is_move_accepted, &mut on_bound).await?;
+
         let mut life = Life::start(opened, host, hooks)?;
         let engine = life.engine().clone();
         let audit = match audit.map(|log| log.start(engine.id(), engine.stats().clone())).transpose() {
@@ -50,12 +54,14 @@ pub async fn start(
                 return Err(Error::other(error));
             }
         };
+
         let features = upkeep.features(&engine, stops);
         let member = Arc::new(Member::new(engine, tokens, audit, tracer, features.clone()));
         life.attach(member.clone());
         features.into_iter().for_each(|feature| life.attach(feature));
         Ok((life, member))
     };
+
     started.await.inspect_err(|_| {
         lifecycle_log::closing(&config);
         lifecycle_log::closed(&config);
