@@ -41,6 +41,7 @@ pub fn parse(text: &str) -> Result<(&str, Options<'_>), log::Line> {
             );
         }
     }
+
     if !matches!(kind, "" | "simple" | "jwt") {
         return Err(
             log::line!(Warn, logger: "", "unknown token type", "type" = kind, "error" = INVALID_OPTIONS),

@@ -43,19 +43,23 @@ impl Backup {
     /// Returns why the settings are invalid.
     pub fn problem(&self) -> Option<&'static str> {
         let has_key = !self.key_file.is_empty();
-        Some(if self.url.is_empty() {
+        if self.url.is_empty() {
             return (has_key || self.unencrypted)
                 .then_some("--backup-key-file and --backup-unencrypted require --backup-url");
-        } else if has_key == self.unencrypted {
-            "--backup-url requires either --backup-key-file (see 'etcdutl backup keygen') or --backup-unencrypted"
+        }
+
+        if has_key == self.unencrypted {
+            Some(
+                "--backup-url requires either --backup-key-file (see 'etcdutl backup keygen') or --backup-unencrypted",
+            )
         } else if self.interval < INTERVAL_MIN {
-            "--backup-interval must be at least 100ms"
+            Some("--backup-interval must be at least 100ms")
         } else if self.base_interval < self.interval {
-            "--backup-base-interval must be at least --backup-interval"
+            Some("--backup-base-interval must be at least --backup-interval")
         } else if !self.retention.is_zero() && self.retention < self.interval {
-            "--backup-retention must be 0 or at least --backup-interval"
+            Some("--backup-retention must be 0 or at least --backup-interval")
         } else {
-            return None;
-        })
+            None
+        }
     }
 }

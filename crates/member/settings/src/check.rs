@@ -7,6 +7,10 @@ use golang::{Url, quote};
 use super::{Config, EVENT_LOOPS_MAX, Side, auth_token};
 
 const ELECTION_MS_MAX: u64 = 50_000;
+/// The election timeout must last at least this many heartbeat intervals.
+const ELECTION_HEARTBEATS_MIN: u64 = 5;
+/// The sampling rate of traces is given per million.
+const SAMPLING_RATE_MAX: i64 = 1_000_000;
 
 /// A rule that the settings break.
 pub struct Problem {
@@ -30,17 +34,20 @@ impl Problem {
     }
 }
 
+/// Returns a problem that only the program refuses, when it reads its flags.
 fn flags(text: impl Into<String>) -> Problem {
     Problem { text: text.into(), is_late: false, hint: None, embedded: None }
 }
 
+/// Returns a problem that etcd finds only when it starts.
 fn late(text: String) -> Problem {
     Problem { is_late: true, ..flags(text) }
 }
 
-/// Returns the problems of outputs and URLs, of the bootstrap, and all others. etcd checks its command line in between.
+/// Returns three lists: the problems of outputs and URLs, those of the bootstrap, and all others. etcd checks its command
+/// line between them.
 pub fn problems(c: &Config) -> [Vec<Problem>; 3] {
-    let [mut first, mut bootstrap, mut others]: [Vec<_>; 3] = Default::default();
+    let mut first = Vec::new();
     if c.audit.path.is_empty() && !c.audit.policy.is_empty() {
         first.push(flags("--audit-log-policy requires --audit-log"));
     }
@@ -54,7 +61,11 @@ pub fn problems(c: &Config) -> [Vec<Problem>; 3] {
         first.push(problem.also_embedded("update_peer_urls requires advertise_peer_urls"));
     }
     check_urls(c, &mut first);
+
+    let mut bootstrap = Vec::new();
     check_bootstrap(c, &mut bootstrap);
+
+    let mut others = Vec::new();
     for check in [check_timing, check_features, check_tls, check_start] {
         check(c, &mut others);
     }
@@ -77,6 +88,7 @@ fn check_urls(c: &Config, problems: &mut Vec<Problem>) {
     check_bindable(&c.listen_client_urls, problems);
     check_bindable(&c.listen_client_http_urls, problems);
     check_bindable(&c.listen_metrics_urls, problems);
+
     let without_host = |urls: &[Url]| {
         let bad = urls.iter().find(|u| !u.is_socket_file() && u.host_name().is_empty())?;
         let all: Vec<_> = urls.iter().map(ToString::to_string).collect();
@@ -112,7 +124,10 @@ fn check_bootstrap(c: &Config, problems: &mut Vec<Problem>) {
     } else if c.discovery.endpoints.iter().any(|endpoint| endpoint.trim().is_empty()) {
         problems.push(flags("--discovery-endpoints must not contain empty endpoints"));
     }
-    problems.extend(check_members_file(c).err().map(|text| flags(text).also_embedded(text)));
+
+    if let Err(text) = check_members_file(c) {
+        problems.push(flags(text).also_embedded(text));
+    }
 }
 
 fn check_members_file(c: &Config) -> Result<(), &'static str> {
@@ -133,12 +148,13 @@ fn check_members_file(c: &Config) -> Result<(), &'static str> {
 
 fn check_timing(c: &Config, problems: &mut Vec<Problem>) {
     const RULE: &str = "heartbeat_ms must be positive, and election_ms at least five times as long";
-    let (heartbeat, election) = (c.heartbeat_ms, c.election_ms);
+    let heartbeat = c.heartbeat_ms;
+    let election = c.election_ms;
     if heartbeat == 0 {
         problems.push(flags("--heartbeat-interval must be >0 (set to 0ms)").also_embedded(RULE));
     } else if election == 0 {
         problems.push(flags("--election-timeout must be >0 (set to 0ms)").also_embedded(RULE));
-    } else if heartbeat.saturating_mul(5) > election {
+    } else if heartbeat.saturating_mul(ELECTION_HEARTBEATS_MIN) > election {
         problems.push(flags(format!(
             "--election-timeout[{election}ms] should be at least as 5 times as --heartbeat-interval[{heartbeat}ms]"
         )).also_embedded(RULE));
@@ -147,6 +163,7 @@ fn check_timing(c: &Config, problems: &mut Vec<Problem>) {
             "--election-timeout[{election}ms] is too long, and should be set less than {ELECTION_MS_MAX}ms"
         )));
     }
+
     match c.auto_compaction_mode.as_str() {
         "periodic" | "revision" => {}
         "" => problems.push(flags("undefined auto-compaction-mode")),
@@ -160,7 +177,7 @@ fn check_features(c: &Config, problems: &mut Vec<Problem>) {
             flags(format!("--event-loops must be at most {EVENT_LOOPS_MAX}; 0 selects the default"));
         problems.push(problem.also_embedded(format!("event_loops must be at most {EVENT_LOOPS_MAX}")));
     }
-    if c.tracing.enabled && !(0..=1_000_000).contains(&c.tracing.sampling_rate) {
+    if c.tracing.enabled && !(0..=SAMPLING_RATE_MAX).contains(&c.tracing.sampling_rate) {
         let reason = if c.tracing.sampling_rate < 0 { "positive" } else { "less than 1000000" };
         problems.push(flags(format!(
             "distributed tracing configurition is not valid: (tracing sampling rate must be {reason})"
@@ -180,6 +197,7 @@ fn check_features(c: &Config, problems: &mut Vec<Problem>) {
 fn check_tls(c: &Config, problems: &mut Vec<Problem>) {
     let open_ports = c.auto_tls_conflicts().chain(Side::BOTH.into_iter().filter_map(|side| c.lacks_ca(side)));
     problems.extend(open_ports.map(|text| flags(&text).also_embedded(text)));
+
     let known = |v: &str| matches!(v, "" | "TLS1.2" | "TLS1.3");
     let bad = [&c.tls_min_version, &c.tls_max_version].into_iter().find(|v| !known(v));
     if let Some(version) = bad {
@@ -193,6 +211,7 @@ fn check_tls(c: &Config, problems: &mut Vec<Problem>) {
     } else if c.tls_min_version == "TLS1.3" && !c.cipher_suites.is_empty() {
         problems.push(flags("cipher suites cannot be configured when only TLS1.3 is enabled"));
     }
+
     for suite in c.cipher_suites.iter().filter(|s| !CIPHER_SUITES.contains(&s.as_str())) {
         problems.push(late(format!("unexpected TLS cipher suite {}", quote(suite))));
     }
@@ -209,6 +228,7 @@ fn check_start(c: &Config, problems: &mut Vec<Problem>) {
     if let Err(reason) = c.compaction_minimum() {
         problems.push(late(reason.clone()).also_embedded(reason));
     }
+
     let mut fail = |text| problems.push(late(text));
     if auth_token::parse(&c.auth_token).is_err() {
         fail(auth_token::INVALID_OPTIONS.into());
@@ -221,9 +241,10 @@ fn check_start(c: &Config, problems: &mut Vec<Problem>) {
             "cannot bind both --listen-client-urls and --listen-client-http-urls on the same url {url}"
         ));
     }
+
     let no_client_tls = c.client_tls.is_empty() && !c.client_auto_tls;
-    let clients = c.listen_client_urls.iter().chain(&c.listen_client_http_urls);
-    if let Some(url) = clients.clone().find(|u| u.scheme.is_secure()).filter(|_| no_client_tls) {
+    let mut clients = c.listen_client_urls.iter().chain(&c.listen_client_http_urls);
+    if no_client_tls && let Some(url) = clients.find(|url| url.scheme.is_secure()) {
         let scheme = if url.is_socket_file() { "unixs" } else { "HTTPS" };
         let text = format!(
             "TLS key/cert (--cert-file, --key-file) must be provided for client url {url} with {scheme} scheme"

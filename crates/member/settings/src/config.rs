@@ -8,6 +8,15 @@ use golang::Url;
 
 use super::features::FeatureGates;
 
+// The values that apply if a flag is 0.
+const COMMIT_INTERVAL_DEFAULT: Duration = Duration::from_millis(100);
+const COMMIT_OPS_DEFAULT: usize = 10_000;
+const COMPACTION_BATCH_DEFAULT: usize = 1_000;
+const COMPACTION_PAUSE_DEFAULT: Duration = Duration::from_millis(10);
+const PROGRESS_INTERVAL_DEFAULT: Duration = Duration::from_secs(600);
+/// A shorter interval of progress notifications is raised to this one.
+const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
+
 /// The configuration of a member. `Config::default()` has etcd's defaults.
 ///
 /// Fields have the values that were configured, so 0 may mean "use the default". Methods return the effective values.
@@ -189,7 +198,7 @@ pub struct Config {
     pub bootstrap_defrag_threshold_megabytes: u64,
 
     // --- only in Balsa ---
-    /// Whether a member without data asks the others whether to found a cluster, to join one, or to wait.
+    /// Whether a member without data asks the others whether to bootstrap a cluster, to join one, or to wait.
     pub auto_bootstrap: bool,
     /// The history that a compaction near the quota leaves: a duration, `off`, or empty for the default.
     pub auto_compaction_minimum: String,
@@ -284,7 +293,7 @@ pub enum AutoCompaction {
 }
 
 /// Settings of the v3 discovery service, which is another etcd cluster.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Discovery {
     /// Identifies the new cluster.
     pub token: String,
@@ -312,6 +321,24 @@ pub struct Discovery {
     pub user: String,
     /// Password.
     pub password: String,
+}
+
+/// Omits the secrets: the token, the password, the user, which may have the form `user:password`, and the key, which may
+/// be a PKCS #11 URI with a PIN.
+impl std::fmt::Debug for Discovery {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Discovery")
+            .field("endpoints", &self.endpoints)
+            .field("dial_timeout", &self.dial_timeout)
+            .field("request_timeout", &self.request_timeout)
+            .field("keepalive_time", &self.keepalive_time)
+            .field("keepalive_timeout", &self.keepalive_timeout)
+            .field("insecure_transport", &self.insecure_transport)
+            .field("insecure_skip_tls_verify", &self.insecure_skip_tls_verify)
+            .field("cert", &self.cert)
+            .field("cacert", &self.cacert)
+            .finish_non_exhaustive()
+    }
 }
 
 impl Default for Discovery {
@@ -401,7 +428,10 @@ impl Config {
     /// the advertised peer URLs that is neither a loopback address nor unspecified.
     #[doc(hidden)]
     pub fn local_address(&self) -> Option<std::net::IpAddr> {
-        let urls = self.advertise_peer_urls.iter().filter(|_| self.features.set_member_local_addr);
+        if !self.features.set_member_local_addr {
+            return None;
+        }
+        let urls = self.advertise_peer_urls.iter();
         let addresses = urls.filter_map(|url| url.host_name().parse::<std::net::IpAddr>().ok());
         addresses.map(|ip| ip.to_canonical()).find(|ip| !ip.is_loopback() && !ip.is_unspecified())
     }
@@ -440,7 +470,7 @@ impl Config {
     /// Returns the time after which buffered writes are committed to the database.
     pub fn commit_interval(&self) -> Duration {
         if self.backend_batch_interval.is_zero() {
-            Duration::from_millis(100)
+            COMMIT_INTERVAL_DEFAULT
         } else {
             self.backend_batch_interval
         }
@@ -448,19 +478,22 @@ impl Config {
 
     /// Returns the number of operations after which buffered writes are committed to the database.
     pub fn commit_ops_max(&self) -> usize {
-        usize::try_from(self.backend_batch_limit).ok().filter(|&n| n > 0).unwrap_or(10_000)
+        usize::try_from(self.backend_batch_limit).ok().filter(|&n| n > 0).unwrap_or(COMMIT_OPS_DEFAULT)
     }
 
     /// Returns the number of revisions that a step of a compaction removes.
     pub fn compaction_batch(&self) -> usize {
-        usize::try_from(self.compaction_batch_limit).ok().filter(|&n| n > 0).unwrap_or(1_000)
+        usize::try_from(self.compaction_batch_limit)
+            .ok()
+            .filter(|&n| n > 0)
+            .unwrap_or(COMPACTION_BATCH_DEFAULT)
     }
 
-    /// Returns the pause between the steps of a compaction. Whoever has tuned one of the two flags gets etcd's pace.
+    /// Returns the pause between the steps of a compaction. If one of the two flags is set, the pace is that of etcd.
     #[doc(hidden)]
     pub fn compaction_pause(&self) -> Duration {
         match self.compaction_sleep_interval {
-            Duration::ZERO if self.compaction_batch_limit > 0 => Duration::from_millis(10),
+            Duration::ZERO if self.compaction_batch_limit > 0 => COMPACTION_PAUSE_DEFAULT,
             given => given,
         }
     }
@@ -468,8 +501,8 @@ impl Config {
     /// Returns the interval of progress notifications on idle watches, at least 100 ms.
     pub fn progress_interval(&self) -> Duration {
         match self.watch_progress_notify_interval {
-            Duration::ZERO => Duration::from_secs(600),
-            given => given.max(Duration::from_millis(100)),
+            Duration::ZERO => PROGRESS_INTERVAL_DEFAULT,
+            given => given.max(PROGRESS_INTERVAL_MIN),
         }
     }
 }
@@ -600,5 +633,26 @@ impl Default for Tracing {
             instance_id: String::new(),
             sampling_rate: 0,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn debug_of_discovery_shows_no_secret() {
+        let discovery = Discovery {
+            token: "secret".into(),
+            endpoints: vec!["registry.invalid:2379".into()],
+            key: "pkcs11:object=key?pin-value=secret".into(),
+            user: "root:secret".into(),
+            password: "secret".into(),
+            ..Discovery::default()
+        };
+
+        let text = format!("{discovery:?}");
+        assert!(text.contains("registry.invalid:2379"), "{text}");
+        assert!(!text.contains("secret"), "{text}");
     }
 }

@@ -27,7 +27,7 @@ impl Config {
         (self.emulated_patch > 0).then_some(golang::Release { minor, patch: self.emulated_patch })
     }
 
-    /// Returns the time for which history stays even near the quota, or `None` if it never gives way.
+    /// Returns the time for which history is kept even near the quota, or `None` if it is never compacted early.
     ///
     /// # Errors
     /// `--auto-compaction-minimum` is invalid.
@@ -36,16 +36,13 @@ impl Config {
             "" if matches!(self.auto_compaction(), Ok(AutoCompaction::Off)) => Ok(None),
             "" => Ok(Some(COMPACTION_MINIMUM)),
             "off" => Ok(None),
-            text => {
-                golang::parse_duration(text).ok().filter(|_| !text.starts_with('-')).map(Some).ok_or_else(
-                    || {
-                        format!(
-                            "--auto-compaction-minimum is {}; give a duration such as 5m, or off",
-                            golang::quote(text)
-                        )
-                    },
-                )
-            }
+            text => match golang::parse_duration(text) {
+                Ok(minimum) if !text.starts_with('-') => Ok(Some(minimum)),
+                _ => Err(format!(
+                    "--auto-compaction-minimum is {}; give a duration such as 5m, or off",
+                    quote(text)
+                )),
+            },
         }
     }
 
@@ -66,6 +63,7 @@ impl Config {
                 *value = default;
             }
         }
+
         let default = Config::default();
         replace(&mut self.snapshot_count, default.snapshot_count);
         replace(&mut self.snapshot_catchup_entries, default.snapshot_catchup_entries);
@@ -107,6 +105,7 @@ impl Config {
                 retention => retention,
             },
         };
+
         Ok(match (retention, self.auto_compaction_mode.as_str()) {
             (Duration::ZERO, _) => AutoCompaction::Off,
             // As in etcd, a duration in revision mode is converted to nanoseconds and used as a number of revisions.
@@ -138,12 +137,14 @@ fn ignored_restrictions(side: &str, files: &tls::Files) -> Option<String> {
         !files.crl_file.is_empty(),
         !files.allowed_hostname.is_empty(),
     ];
+
     let names = if side.is_empty() { client_flags } else { peer_flags };
     let given = names.iter().zip(is_set).filter(|(_, is_set)| *is_set).map(|(name, _)| format!("--{name}"));
     let allowed_cn =
         if side.is_empty() { "client-transport-security.allowed-cn" } else { "--peer-cert-allowed-cn" };
     let given = given.chain((!files.allowed_cn.is_empty()).then(|| allowed_cn.into()));
     let given = given.collect::<Vec<_>>().join(", ");
+
     (!given.is_empty()).then(|| {
         format!(
             "--{side}auto-tls accepts callers without certificates, so {given} would have no effect; give \

@@ -82,10 +82,12 @@ impl FeatureGates {
         let mut stages = Vec::new();
         for pair in text.split(',').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            let (name, value) = (name.trim(), value.trim());
+            let name = name.trim();
+            let value = value.trim();
             if value.is_empty() && !pair.contains('=') {
                 return Err(format!("missing bool value for {name}"));
             }
+
             let on = golang::parse_bool(value)
                 .map_err(|error| format!("invalid value of {name}={value}, err: {error}"))?;
             let gate = GATES.iter().find(|gate| gate.name == name);
@@ -95,6 +97,7 @@ impl FeatureGates {
             }
             named.push((gate, on));
         }
+
         for (stage, on) in stages {
             for gate in GATES.iter().filter(|g| g.stage == stage) {
                 *(gate.field)(self) = on;
