@@ -36,7 +36,8 @@ impl Builder {
     /// those of `etcd`.
     pub fn new() -> Builder {
         let local = || vec![Url::http("127.0.0.1", ports::free())];
-        let (clients, peers) = (local(), local());
+        let clients = local();
+        let peers = local();
         let config = Config {
             advertise_client_urls: clients.clone(),
             listen_client_urls: clients,
@@ -77,14 +78,16 @@ impl Builder {
     /// Serves clients at this URL, such as `http://127.0.0.1:2379`. Port 0 selects a free one.
     pub fn client_url(self, url: &str) -> Builder {
         self.set(parse_url(url), |config, urls| {
-            (config.listen_client_urls, config.advertise_client_urls) = (urls.clone(), urls);
+            config.listen_client_urls = urls.clone();
+            config.advertise_client_urls = urls;
         })
     }
 
     /// Serves the other members at this URL, such as `http://10.0.0.1:2380`.
     pub fn peer_url(self, url: &str) -> Builder {
         self.set(parse_url(url), |config, urls| {
-            (config.listen_peer_urls, config.advertise_peer_urls) = (urls.clone(), urls);
+            config.listen_peer_urls = urls.clone();
+            config.advertise_peer_urls = urls;
         })
     }
 
@@ -101,7 +104,7 @@ impl Builder {
             .configure(|config| config.initial_cluster_state = ClusterState::Existing)
     }
 
-    /// Lets a member without data found a cluster only when all members are empty, like `--auto-bootstrap`. The start
+    /// Lets a member without data bootstrap a cluster only when all members are empty, like `--auto-bootstrap`. The start
     /// waits until then, so start the members concurrently.
     pub fn auto_bootstrap(mut self, is_on: bool) -> Builder {
         self.config.auto_bootstrap = is_on;
@@ -145,17 +148,20 @@ impl Builder {
     pub async fn launch(&self) -> Result<Member, Error> {
         let mut config = self.config.clone();
         config.replace_zeros();
-        self.invalid.clone().map_or_else(|| check::embedded(&config), Err).map_err(Error::Settings)?;
-        if config.initial_cluster.is_empty()
-            && config.discovery.endpoints.is_empty()
-            && config.discovery_srv.is_empty()
-        {
+        if let Some(reason) = &self.invalid {
+            return Err(Error::Settings(reason.clone()));
+        }
+        check::embedded(&config).map_err(Error::Settings)?;
+
+        let uses_discovery = !config.discovery.endpoints.is_empty() || !config.discovery_srv.is_empty();
+        if config.initial_cluster.is_empty() && !uses_discovery {
             config.initial_cluster = own_entries(&config);
         }
         if config.data_dir.is_empty() {
             // The member creates the last directory itself, with the permissions that it expects.
             config.data_dir = self.temporary_dir()?.path().join("data").to_string_lossy().into_owned();
         }
+
         let endpoints = config.advertise_client_urls.iter().map(ToString::to_string).collect();
         let running = RunningMember::start(config, Host::default()).await.map_err(Error::Start)?;
         Ok(Member::new(running, endpoints, self.temporary.clone()))
