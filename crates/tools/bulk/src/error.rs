@@ -1,9 +1,20 @@
 //! Why a state cannot be read or written.
 
+// Parts of messages that a member sends. They are protocol, and have no code of their own.
+/// A message exceeds the size limit of gRPC.
+pub(crate) const MESSAGE_TOO_LARGE: &str = "larger than max";
+const TOO_MANY_REQUESTS: &str = "too many requests";
+const DEADLINE_EXCEEDED: &str = "deadline exceeded";
+/// A member puts this between the cause of an error and its advice.
+const ADVICE_SEPARATOR: &str = "; ";
+
+const NO_SPACE: &str = "database space exceeded with these keys, so none was written";
+const SPACE_ADVICE: &str = "`etcdctl diagnostic` says how to make room";
+
 /// The result of a call of this crate.
 pub type Result<T> = std::result::Result<T, Error>;
 
-/// An error. Its text has no values.
+/// Why an operation has failed. The text never contains the value of a key.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The cluster has refused a request, or does not respond.
@@ -16,15 +27,10 @@ pub enum Error {
     #[error("etcdutl has failed")]
     Reported,
     /// The keys would fill the database.
-    #[error(
-        "database space exceeded with these keys, so none was written; `etcdctl diagnostic` says how to make room"
-    )]
+    #[error("{}; {}", NO_SPACE, SPACE_ADVICE)]
     NoSpace,
     /// The remaining keys would fill the database. Has the number of keys that were written.
-    #[error(
-        "database space exceeded with more keys, so writing stopped after {}; `etcdctl diagnostic` says how to make room",
-        crate::count_keys(*.0)
-    )]
+    #[error("{}; {}", describe_no_space_left(*.0), SPACE_ADVICE)]
     NoSpaceLeft(usize),
     /// The user may not read or write this key.
     #[error("etcdserver: permission denied for the key {0}")]
@@ -53,6 +59,19 @@ impl Error {
         }
     }
 
+    /// Returns the text of an error [about a quota](Error::is_over_quota) without its advice, for a caller with its own.
+    pub fn without_quota_advice(&self) -> String {
+        match self {
+            Error::NoSpace => NO_SPACE.to_owned(),
+            Error::NoSpaceLeft(written) => describe_no_space_left(*written),
+            Error::Cluster(error) => {
+                let message = error.to_string();
+                message.split(ADVICE_SEPARATOR).next().unwrap_or_default().to_owned()
+            }
+            _ => self.to_string(),
+        }
+    }
+
     /// Returns whether the revision is too old.
     pub fn is_compacted(&self) -> bool {
         matches!(self, Error::File(mvcc::Error::Compacted)) || self.has_kind(client::ErrorKind::Compacted)
@@ -75,8 +94,8 @@ impl Error {
             Error::Cluster(client::Error::Deadline) => true,
             Error::Cluster(client::Error::Server(status)) => {
                 client::code_name(status.code()) == "Unavailable"
-                    || self.has("too many requests")
-                    || self.has("deadline exceeded")
+                    || self.has(TOO_MANY_REQUESTS)
+                    || self.has(DEADLINE_EXCEEDED)
             }
             _ => false,
         }
@@ -92,6 +111,10 @@ impl Error {
             "cannot use a temporary file: {cause}; set TMPDIR to a directory with free space"
         ))
     }
+}
+
+fn describe_no_space_left(written: usize) -> String {
+    format!("database space exceeded with more keys, so writing stopped after {}", crate::count_keys(written))
 }
 
 impl From<backend::Error> for Error {

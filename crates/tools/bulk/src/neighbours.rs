@@ -15,7 +15,8 @@ impl Neighbours {
         match rest.first() {
             None => {}
             Some(b'/') => self.has_folder = true,
-            Some(_) => drop(self.outside.get_or_insert_with(|| rest.to_vec())),
+            Some(_) if self.outside.is_none() => self.outside = Some(rest.to_vec()),
+            Some(_) => {}
         }
     }
 
@@ -24,7 +25,8 @@ impl Neighbours {
     pub fn warning(&self, prefix: &[u8]) -> Option<String> {
         let is_open = prefix.last().is_some_and(|last| *last != b'/');
         let outside = self.outside.as_ref().filter(|_| self.has_folder && is_open)?;
-        let (key, prefix) = ([prefix, outside].concat(), printable_line(prefix));
+        let key = [prefix, outside].concat();
+        let prefix = printable_line(prefix);
         Some(format!(
             "the prefix {prefix} also selects keys outside of that folder, such as {}; for the folder alone, give {prefix}/",
             printable_line(&key)

@@ -239,7 +239,7 @@ impl Plan {
                 (past, Action::Create, (is_lock(past) && !options.locks).then_some(Skip::Lock))
             }
             (Some(past), Some(present))
-                if past.value != present.value || past.lease == 0 && present.lease != 0 =>
+                if past.value != present.value || (past.lease == 0 && present.lease != 0) =>
             {
                 (past, Action::Change, (!options.overwrite).then_some(Skip::Differs))
             }
@@ -249,11 +249,13 @@ impl Plan {
                 return Ok(());
             }
         };
+
         let replaces =
             past.zip(present).is_some_and(|(past, present)| crate::objects::is_replacement(past, present));
-        // Do not suggest --overwrite.
+        // `Skip::Differs` would suggest --overwrite, which does not write a replaced object.
         let skip = skip.map(|skip| if replaces { Skip::Replaced } else { skip });
         let skip = skip.or(is_later.then_some(Skip::ChangedLater));
+
         let mut keep = |kv: Option<&KeyValue>| match kv {
             Some(kv) if skip.is_none() => self.spool.add(&kv.value),
             _ => Ok(Stored::default()),

@@ -56,11 +56,13 @@ impl Selection {
     /// Returns ranges with exactly the selected keys of some states.
     pub(crate) async fn ranges(&self, states: &[&State]) -> Result<Vec<KeyRange>> {
         let Keys::Namespace(name) = &self.keys else { return Ok(vec![self.bounds()]) };
-        let (registry, mut all) = (&self.registry, BTreeSet::new());
+        let registry = &self.registry;
+        let mut all = BTreeSet::new();
         for state in states {
             all.append(&mut resources(registry, state).await?);
         }
         all.remove(NAMESPACES);
+
         let folders =
             all.iter().map(|resource| registry.key(Place { resource, namespace: Some(name), name: "" }));
         let own = (registry.key(Place::of_namespace(name)).into(), Bytes::new());
@@ -79,6 +81,7 @@ impl Selection {
             Keys::Range((key, end)) if *end == range::prefix_end(key) => (vec![key], "--prefix".into()),
             Keys::Range((key, end)) => (vec![key, end], String::new()),
         };
+
         let looks_like_flag = args.iter().any(|arg| arg.starts_with(b"-"));
         // Shells have no common way to quote all bytes.
         let is_hex = args.iter().any(|arg| printable(arg).is_none());
@@ -86,7 +89,9 @@ impl Selection {
             if is_hex { data_encoding::HEXLOWER.encode(arg) } else { shell_word(arg) }
         };
         let form = if is_hex { "--hex-keys".into() } else { String::new() };
-        let (args, flags) = (Vec::from_iter(args.into_iter().map(word)), [&[own, form], flags].concat());
+
+        let args = Vec::from_iter(args.into_iter().map(word));
+        let flags = [&[own, form], flags].concat();
         let mut words =
             if looks_like_flag { [flags, vec!["--".into()], args].concat() } else { [args, flags].concat() };
         words.retain(|word| !word.is_empty());
@@ -96,7 +101,8 @@ impl Selection {
 
 /// Returns the resources that have objects.
 pub(crate) async fn resources(registry: &Registry, state: &State) -> Result<BTreeSet<String>> {
-    let (mut scan, mut found) = (Scan::keys(range::prefix(registry.prefix().as_bytes())), BTreeSet::new());
+    let mut scan = Scan::keys(range::prefix(registry.prefix().as_bytes()));
+    let mut found = BTreeSet::new();
     while let Some(page) = scan.next(state).await? {
         for Place { resource, .. } in page.iter().filter_map(|kv| registry.place(&kv.key)) {
             if !found.contains(resource) {

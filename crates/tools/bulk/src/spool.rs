@@ -31,7 +31,8 @@ impl Spool {
     }
 
     pub fn get(&self, Stored { offset, len }: Stored) -> Result<Vec<u8>> {
-        let (mut file, mut value) = (self.0.borrow_mut(), vec![0; len]);
+        let mut file = self.0.borrow_mut();
+        let mut value = vec![0; len];
         file.seek(SeekFrom::Start(offset))
             .and_then(|_| file.read_exact(&mut value))
             .map_err(Error::temporary_file)?;

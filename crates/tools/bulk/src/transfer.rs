@@ -9,7 +9,7 @@ use crate::plan::Source;
 use crate::spool::{Spool, Stored};
 use crate::{Action, Error, KeyRange, Keys, Plan, Result, Scan, Selection, Skip, State, Step, import};
 
-/// A plan holds all keys in memory, and all values in a temporary file.
+// A plan holds all keys in memory, and all values in a temporary file. These are the limits on both.
 const KEYS_MAX: usize = 100_000;
 const KEY_BYTES_MAX: usize = 32_000_000;
 const VALUE_BYTES_MAX: usize = 256_000_000;
@@ -31,19 +31,27 @@ pub struct Transfer {
 impl Transfer {
     fn check(&self) -> Result<()> {
         let Transfer { from, to, is_folder, .. } = self;
-        let refusal = match () {
-            () if from.is_empty() || to.is_empty() => "the name is empty; give the whole new name",
-            () if from == to => "the new name is the old one; choose another",
-            () if !is_folder => return Ok(()),
-            () if !from.ends_with(b"/") || !to.ends_with(b"/") => {
-                "the name of a folder ends with a slash; add one"
-            }
-            () if from.starts_with(to) || to.starts_with(from) => {
-                "the folders overlap, because one is inside the other; go by way of a third folder"
-            }
-            () => return Ok(()),
-        };
-        Err(Error::Failed(refusal.into()))
+        let refuse = |reason: &str| Err(Error::Failed(reason.into()));
+
+        if from.is_empty() || to.is_empty() {
+            return refuse("the name is empty; give the whole new name");
+        }
+        if from == to {
+            return refuse("the new name is the old one; choose another");
+        }
+        if !is_folder {
+            return Ok(());
+        }
+
+        if !from.ends_with(b"/") || !to.ends_with(b"/") {
+            return refuse("the name of a folder ends with a slash; add one");
+        }
+        if from.starts_with(to) || to.starts_with(from) {
+            return refuse(
+                "the folders overlap, because one is inside the other; go by way of a third folder",
+            );
+        }
+        Ok(())
     }
 
     fn range(&self, name: &Bytes) -> KeyRange {
@@ -77,7 +85,9 @@ impl Plan {
         };
 
         let mut scan = Scan::values(transfer.range(&transfer.from));
-        let (mut key_bytes, mut value_bytes) = (0, 0);
+        let mut key_bytes = 0;
+        let mut value_bytes = 0;
+
         while let Some(page) = scan.next(&state).await? {
             key_bytes += page.iter().map(|kv| 2 * kv.key.len() + transfer.to.len()).sum::<usize>();
             value_bytes += page.iter().map(|kv| kv.value.len()).sum::<usize>();
@@ -92,6 +102,7 @@ impl Plan {
                     golang::size(VALUE_BYTES_MAX as u64)
                 )));
             }
+
             for batch in page.chunks(import::BATCH_KEYS_MAX) {
                 let keys = Vec::from_iter(batch.iter().map(|kv| transfer.destination(&kv.key)));
                 let mut found = import::read(client, &keys).await?.into_iter().peekable();
@@ -124,6 +135,7 @@ impl Plan {
                 return Ok(());
             }
         };
+
         // A copy of the key does not keep the whole response in memory.
         let source =
             || Box::new(Source { key: Bytes::copy_from_slice(&kv.key), mod_revision: kv.mod_revision });

@@ -15,11 +15,16 @@ use proto::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RequestOp, Tx
 
 use self::room::Room;
 use self::rounds::Limits;
+use crate::error::MESSAGE_TOO_LARGE;
 use crate::{Action, Error, Plan, Result, Skip, State, Step, objects};
 
-/// Enough for an election.
+/// With the pauses between them, this many attempts outlast an election.
 const ATTEMPTS_MAX: usize = 6;
 const PAUSE_BEFORE_ATTEMPT: Duration = Duration::from_secs(1);
+// Parts of the messages with which a member refuses a transaction. They are protocol, and have no code of their own.
+const REQUEST_TOO_LARGE: &str = "too large";
+const TOO_MANY_OPERATIONS: &str = "too many operations";
+const LEASE_NOT_FOUND: &str = "lease not found";
 
 /// What has been written so far.
 #[derive(Default)]
@@ -28,7 +33,8 @@ pub struct Outcome {
     pub written: usize,
     /// The revisions of the confirmed writes.
     revisions: BTreeSet<i64>,
-    /// The revisions between those in which others have written selected keys, if that is known.
+    /// The revisions between the first and the last of `revisions` in which other clients have written selected keys,
+    /// or `None` if they are unknown.
     foreign: Option<BTreeSet<i64>>,
     /// The positions in the plan of the steps that were skipped after the preview.
     pub skipped: Vec<usize>,
@@ -50,8 +56,11 @@ impl Plan {
         let room = Room::for_plan(self, client).await?;
         let present = State::of_cluster(client);
         let start = present.latest_revision(&self.selection.bounds().0).await?;
-        let is_complete =
-            Writer { start, plan: self, client, outcome, room, limits: Limits::DEFAULT }.run(advance).await;
+
+        let mut writer = Writer { start, plan: self, client, outcome, room, limits: Limits::DEFAULT };
+        let is_complete = writer.run(advance).await;
+
+        // The undo command needs these revisions after a failure too.
         outcome.foreign = self.find_foreign(&present, &outcome.revisions).await.ok().flatten();
         if is_complete? {
             outcome.removed = objects::find_removed(self, &present).await?;
@@ -74,16 +83,22 @@ impl Writer<'_> {
     /// Returns whether all steps are done.
     async fn run(&mut self, mut advance: impl FnMut(usize) -> bool) -> Result<bool> {
         let steps = &self.plan.steps;
-        let (mut queue, mut wave) =
-            (VecDeque::from_iter((0..steps.len()).filter(|at| steps[*at].skip.is_none())), 0);
+        let mut queue = VecDeque::from_iter((0..steps.len()).filter(|at| steps[*at].skip.is_none()));
+        let mut wave = 0;
+
         while let Some(first) = queue.front() {
-            if std::mem::replace(&mut wave, self.plan.steps[*first].position.wave) < wave {
+            let previous_wave = wave;
+            wave = self.plan.steps[*first].position.wave;
+            if wave > previous_wave {
                 tokio::time::sleep(objects::REACTION_TIME).await;
             }
+
             let waiting = queue.len();
             let round = self.take_round(&mut queue).await?;
             let round = self.without_hazards(round).await?;
-            rounds::put_back(&mut queue, self.write(round).await?);
+            let unwritten = self.write(round).await?;
+            rounds::put_back(&mut queue, unwritten);
+
             if !advance(waiting - queue.len()) {
                 return Ok(false);
             }
@@ -101,6 +116,7 @@ impl Writer<'_> {
             if self.room.admits(self.plan, self.client, &steps).await {
                 return Ok(round);
             }
+
             limits.keys = steps.len().div_ceil(2);
             if steps.len() == 1 {
                 checks_left -= 1;
@@ -111,6 +127,7 @@ impl Writer<'_> {
         Err(if self.outcome.written == 0 { Error::NoSpace } else { Error::NoSpaceLeft(self.outcome.written) })
     }
 
+    /// Skips the volumes of a round that Kubernetes would erase by now, and returns the rest of the round.
     async fn without_hazards(&mut self, mut round: Vec<Vec<usize>>) -> Result<Vec<Vec<usize>>> {
         let present = State::of_cluster(self.client);
         for at in round.concat() {
@@ -118,7 +135,10 @@ impl Writer<'_> {
                 self.skip(at, Skip::Reclaimed);
             }
         }
-        round.iter_mut().for_each(|batch| batch.retain(|at| self.plan.steps[*at].skip.is_none()));
+
+        for batch in &mut round {
+            batch.retain(|at| self.plan.steps[*at].skip.is_none());
+        }
         round.retain(|batch| !batch.is_empty());
         Ok(round)
     }
@@ -126,7 +146,8 @@ impl Writer<'_> {
     /// Sends a transaction for each batch, and returns the steps that need another one.
     async fn write(&mut self, round: Vec<Vec<usize>>) -> Result<Vec<usize>> {
         let results = join_all(round.iter().map(|batch| self.send(batch))).await;
-        let (mut failed, mut rest) = (Vec::new(), Vec::new());
+
+        let mut failed = Vec::new();
         for (batch, (result, was_repeated)) in round.into_iter().zip(results) {
             match result {
                 Ok(TxnResponse { succeeded: true, header, .. }) => {
@@ -136,6 +157,8 @@ impl Writer<'_> {
                 result => failed.push((batch, result.err(), was_repeated)),
             }
         }
+
+        let mut rest = Vec::new();
         for (batch, error, was_repeated) in failed {
             rest.extend(match error {
                 Some(error) => self.adapt(batch, error).await?,
@@ -159,6 +182,7 @@ impl Writer<'_> {
             }
             Ok(self.client.txn(txn).await?)
         };
+
         for number in 1..ATTEMPTS_MAX {
             match attempt().await {
                 Err(error) if error.is_transient() => {
@@ -173,10 +197,11 @@ impl Writer<'_> {
 
     /// Returns the steps of a refused transaction that may succeed in smaller ones.
     async fn adapt(&mut self, batch: Vec<usize>, error: Error) -> Result<Vec<usize>> {
-        let is_too_large = error.has("too large") || error.has("larger than max");
+        let is_too_large = error.has(REQUEST_TOO_LARGE) || error.has(MESSAGE_TOO_LARGE);
         // A user may only add to a lease if it may write all keys of that lease.
-        let is_of_lease = (error.has("lease not found") || error.is_denied())
+        let is_of_lease = (error.has(LEASE_NOT_FOUND) || error.is_denied())
             && batch.iter().any(|at| self.plan.steps[*at].lease != 0);
+
         match batch[..] {
             [at] if is_too_large => self.skip(at, Skip::TooLarge),
             [at] if is_of_lease => {
@@ -186,7 +211,7 @@ impl Writer<'_> {
                 self.limits.bytes =
                     batch.iter().map(|at| rounds::size(&self.plan.steps[*at])).sum::<usize>() / 2;
             }
-            [_, _, ..] if error.has("too many operations") => self.limits.keys = batch.len() / 2,
+            [_, _, ..] if error.has(TOO_MANY_OPERATIONS) => self.limits.keys = batch.len() / 2,
             [_, _, ..] if is_of_lease => {
                 return Box::pin(self.write(batch.iter().map(|at| vec![*at]).collect())).await;
             }
@@ -195,6 +220,7 @@ impl Writer<'_> {
                 return Err(error);
             }
         }
+
         Ok(batch.into_iter().filter(|at| self.plan.steps[*at].skip.is_none()).collect())
     }
 
@@ -204,13 +230,16 @@ impl Writer<'_> {
         for at in batch {
             let step = &self.plan.steps[at];
             let mut response = self.client.range(range::key(step.key.clone())).await?;
+
             match response.kvs.pop() {
                 kv if kv.as_ref().map_or(0, |kv| kv.mod_revision) == step.mod_revision => {
-                    match self.has_source(step).await? {
-                        true => rest.push(at),
-                        false => self.skip(at, Skip::Conflict),
+                    if self.has_source(step).await? {
+                        rest.push(at);
+                    } else {
+                        self.skip(at, Skip::Conflict);
                     }
                 }
+                // In the next two cases, an attempt whose response was lost has taken effect.
                 None if was_repeated && step.action == Action::Delete => {
                     self.outcome.written += 1;
                     // The revision of the deletion is unknown, but lies between these.

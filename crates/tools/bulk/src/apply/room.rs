@@ -9,7 +9,7 @@ use proto::etcdserverpb::{StatusRequest, StatusResponse};
 
 use crate::{Error, Plan, Result, State, Step, shell_word};
 
-/// After a compaction, the space takes a moment to return.
+/// How often the space is checked before a plan fails. After a compaction, free space takes a moment to appear.
 pub const CHECKS_MAX: usize = 10;
 pub const PAUSE_BETWEEN_CHECKS: Duration = Duration::from_secs(1);
 /// Members commit their database every 100 ms, and only then report its new size.
@@ -25,6 +25,10 @@ const RESERVE_BYTES: i64 = 32 << 10;
 const COPIED_RECORDS: i64 = 3;
 /// Free pages may be scattered, so only a part of them counts.
 const FREE_PAGES_DIVISOR: i64 = 4;
+/// The size of records in the database as a percentage of their length, because pages are not filled to their end.
+const STORED_PERCENT: i64 = 110;
+/// The same with a margin, for the warning about an early compaction.
+const STORED_PERCENT_WITH_MARGIN: i64 = 120;
 const HEALTH_PATH: &str = "/health?detailed=true&serializable=true";
 
 impl Plan {
@@ -34,8 +38,9 @@ impl Plan {
         if self.cannot_fit(&status) {
             return Err(Error::NoSpace);
         }
+
         let bytes: i64 = self.puts().map(page_bytes).sum();
-        if (1..status.db_size_in_use + bytes).contains(&status.db_size_quota) && bytes > 0 {
+        if bytes > 0 && exceeds_quota(&status, status.db_size_in_use + bytes) {
             let text = "the keys may need more space than the quota leaves, so that only some are written; \
                         `etcdctl diagnostic` says how to make room";
             self.warnings.push(text.into());
@@ -49,10 +54,10 @@ impl Plan {
         let Some(status) = status(client).await else { return };
         let written =
             |step: &Step| if step.puts() { record_bytes(step) } else { step.key.len() as i64 + RECORD_BYTES };
-        let bytes = self.writes().map(written).sum::<i64>() * 12 / 10;
-        let mark = status.db_size_quota / 100 * usage::EARLY_COMPACTION_PERCENT as i64;
-        if bytes == 0 || mark <= 0 || status.db_size_in_use + bytes < mark || !may_compact_early(client).await
-        {
+        let bytes = self.writes().map(written).sum::<i64>() * STORED_PERCENT_WITH_MARGIN / 100;
+        let threshold = status.db_size_quota / 100 * usage::EARLY_COMPACTION_PERCENT as i64;
+        let reaches_threshold = bytes != 0 && threshold > 0 && status.db_size_in_use + bytes >= threshold;
+        if !reaches_threshold || !may_compact_early(client).await {
             return;
         }
 
@@ -72,11 +77,10 @@ impl Plan {
     }
 
     fn cannot_fit(&self, status: &StatusResponse) -> bool {
-        // Pages are not filled to their end.
-        let bytes = self.puts().map(record_bytes).sum::<i64>() * 11 / 10;
+        let bytes = self.puts().map(record_bytes).sum::<i64>() * STORED_PERCENT / 100;
         let size_after = (status.db_size_in_use + bytes).max(status.db_size + RESERVE_BYTES);
         let has_alarm = status.errors.iter().any(|error| error.trim_end().ends_with("NOSPACE"));
-        bytes > 0 && (has_alarm || (1..size_after).contains(&status.db_size_quota))
+        bytes > 0 && (has_alarm || exceeds_quota(status, size_after))
     }
 }
 
@@ -125,6 +129,7 @@ impl Room {
             }
             self.allowance = Some(allowance(spare_bytes(&status) - growth));
         }
+
         self.admitted_bytes += new_bytes;
         self.has_written_since_check = true;
         true
@@ -132,7 +137,8 @@ impl Room {
 
     /// Returns a status that includes all earlier rounds. If the member does not respond, the write reports that.
     async fn committed_status(&mut self, plan: &Plan, client: &Client) -> Option<StatusResponse> {
-        if std::mem::take(&mut self.has_written_since_check) {
+        if self.has_written_since_check {
+            self.has_written_since_check = false;
             tokio::time::sleep(COMMIT_TIME).await;
             // In Go etcd, a read waits for a commit that is under way.
             let read = State::of_cluster(client).latest_revision(&plan.selection.bounds().0).await;
@@ -142,7 +148,7 @@ impl Room {
     }
 }
 
-/// Not each user may ask, and etcd 3.5 does not tell its quota.
+/// Returns `None` if the request fails, which some users may not make. The status of etcd 3.5 has no quota.
 async fn status(client: &Client) -> Option<StatusResponse> {
     client.status(StatusRequest::default()).await.ok()
 }
@@ -157,6 +163,11 @@ async fn may_compact_early(client: &Client) -> bool {
     let page = client.http_get(HEALTH_PATH).await.ok();
     let health = page.and_then(|page| serde_json::from_str::<usage::health::Page>(page.body()).ok());
     health.is_none_or(|health| health.history.is_some_and(|history| history.minimum_s.is_some()))
+}
+
+/// Returns false if the member does not report its quota.
+fn exceeds_quota(status: &StatusResponse, size_bytes: i64) -> bool {
+    status.db_size_quota > 0 && size_bytes > status.db_size_quota
 }
 
 /// Returns by how much the file may grow.

@@ -20,11 +20,14 @@ impl Limits {
 
 /// Takes the steps of the next round from the positions in `queue`.
 pub fn take(plan: &Plan, queue: &mut VecDeque<usize>, limits: &Limits) -> Vec<Vec<usize>> {
-    let (steps, len) = (&plan.steps, len(&plan.steps, queue, limits));
+    let steps = &plan.steps;
+    let len = round_len(steps, queue, limits);
     let resource = |at: usize| plan.selection.registry.place(&steps[at].key).map(|place| place.resource);
     let (objects, plain): (Vec<usize>, _) =
         queue.drain(..len).partition(|at| steps[*at].object.is_some() || resource(*at).is_some());
-    let (mut round, mut later) = (vec![plain], Vec::new());
+
+    let mut round = vec![plain];
+    let mut later = Vec::new();
     for family in
         objects.chunk_by(|left, right| steps[*left].position.family == steps[*right].position.family)
     {
@@ -32,6 +35,7 @@ pub fn take(plan: &Plan, queue: &mut VecDeque<usize>, limits: &Limits) -> Vec<Ve
             round.extend(family.iter().map(|at| vec![*at]));
             continue;
         }
+
         let mut resources = HashSet::new();
         let (first, rest): (Vec<usize>, _) = family.iter().partition(|at| {
             let has_other_owner = **at != family[0]
@@ -41,6 +45,7 @@ pub fn take(plan: &Plan, queue: &mut VecDeque<usize>, limits: &Limits) -> Vec<Ve
         round.push(first);
         later.extend(rest);
     }
+
     put_back(queue, later);
     round.retain(|batch| !batch.is_empty());
     round
@@ -53,13 +58,16 @@ pub fn put_back(queue: &mut VecDeque<usize>, steps: Vec<usize>) {
     }
 }
 
+/// Estimates the bytes that a step adds to a request. Each key occurs in a comparison and in an operation.
 pub fn size(step: &Step) -> usize {
     let source_len = step.source.as_ref().map_or(0, |source| source.key.len());
     2 * (step.key.len() + source_len) + step.past.len
 }
 
-fn len(steps: &[Step], queue: &VecDeque<usize>, limits: &Limits) -> usize {
-    let (mut bytes, mut last_family) = (size(&steps[queue[0]]), None);
+/// Returns how many steps at the front of `queue` form a round. If possible, the round ends between two families.
+fn round_len(steps: &[Step], queue: &VecDeque<usize>, limits: &Limits) -> usize {
+    let mut bytes = size(&steps[queue[0]]);
+    let mut last_family = None;
     for len in 1..queue.len() {
         let [previous, next] = [len - 1, len].map(|at| steps[queue[at]].position);
         if (previous.wave, previous.rank) != (next.wave, next.rank) {

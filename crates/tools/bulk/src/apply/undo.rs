@@ -14,14 +14,22 @@ impl Plan {
         let (first, last) = outcome.revisions.first().zip(outcome.revisions.last())?;
         let has = |action: Action| self.writes().any(|step| step.action == action);
         let kept = Vec::from_iter(outcome.foreign.iter().flatten().map(i64::to_string)).join(",");
-        let own = [
-            Some(format!("--rev={}", first - 1)),
-            (!self.creates_namespace()).then(|| format!("--max-mod-rev={last}")),
-            (!kept.is_empty()).then(|| format!("--keep-rev={kept}")),
-            has(Action::Change).then(|| "--overwrite".into()),
-            has(Action::Create).then(|| "--delete".into()),
-        ];
-        Some(self.selection.command(&Vec::from_iter(own.into_iter().flatten().chain(flags.iter().cloned()))))
+
+        let mut all_flags = vec![format!("--rev={}", first - 1)];
+        if !self.creates_namespace() {
+            all_flags.push(format!("--max-mod-rev={last}"));
+        }
+        if !kept.is_empty() {
+            all_flags.push(format!("--keep-rev={kept}"));
+        }
+        if has(Action::Change) {
+            all_flags.push("--overwrite".into());
+        }
+        if has(Action::Create) {
+            all_flags.push("--delete".into());
+        }
+        all_flags.extend_from_slice(flags);
+        Some(self.selection.command(&all_flags))
     }
 
     /// Returns the command with a line that says what it does.
@@ -45,9 +53,11 @@ impl Plan {
         present: &State,
         own: &BTreeSet<i64>,
     ) -> Result<Option<BTreeSet<i64>>> {
-        let (span, mut foreign) =
-            (own.first().map_or(0, |first| *first)..own.last().map_or(0, |last| *last), BTreeSet::new());
-        if span.clone().count() >= own.len().max(1) && !self.creates_namespace() {
+        let span = own.first().map_or(0, |first| *first)..own.last().map_or(0, |last| *last);
+        let has_gaps = span.clone().count() >= own.len().max(1);
+
+        let mut foreign = BTreeSet::new();
+        if has_gaps && !self.creates_namespace() {
             for mut scan in self.selection.ranges(&[present]).await?.into_iter().map(Scan::keys) {
                 while let Some(page) = scan.next(present).await? {
                     let revisions = page.iter().flat_map(|kv| [kv.create_revision, kv.mod_revision]);
@@ -60,7 +70,8 @@ impl Plan {
         Ok(Some(foreign).filter(|foreign| foreign.len() <= KEPT_REVISIONS_MAX))
     }
 
-    /// Such an undo must also delete what controllers have added, because no object may stay without its namespace.
+    /// Returns whether the plan creates the selected namespace. Its undo must also delete what controllers have added,
+    /// because no object may stay without its namespace.
     fn creates_namespace(&self) -> bool {
         let Keys::Namespace(name) = &self.selection.keys else { return false };
         let key = self.selection.registry.key(Place::of_namespace(name));

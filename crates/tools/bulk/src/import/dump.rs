@@ -83,6 +83,7 @@ impl<'a> Builder<'a> {
                 printable_line(old)
             ));
         };
+
         self.neighbours.add(rest);
         let key_len = new.len() + rest.len();
         if entry.key.is_empty() || key_len == 0 {
@@ -117,6 +118,7 @@ impl<'a> Builder<'a> {
                 ));
             }
         }
+
         records.dedup_by_key(|record| key(record));
         let warnings =
             Vec::from_iter(options.replace_prefix.as_ref().and_then(|(old, _)| neighbours.warning(old)));

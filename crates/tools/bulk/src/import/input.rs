@@ -14,7 +14,7 @@ const READ_BYTES: usize = 4 << 20;
 const PROMPT: &str = "Password: ";
 /// Each of several joined files can begin with a byte order mark or a prompt.
 const NOISE: [&str; 6] = [" ", "\t", "\r", "\n", "\u{feff}", PROMPT];
-/// The first byte of a compressed file. Its second is no text.
+/// The first byte of a gzip file. Decoding stops after it, because the second byte is not valid UTF-8.
 const GZIP_START: &str = "\x1f";
 
 /// The position of a byte. Lines and columns begin at 1.
@@ -39,7 +39,7 @@ impl fmt::Display for Position {
     }
 }
 
-/// What follows the noise between documents.
+/// What follows the text that is ignored between documents.
 pub enum Next {
     Document,
     Gzip,
@@ -102,9 +102,11 @@ impl<'a> Input<'a> {
 
     /// Consumes `len` bytes of the text, and the rest of their last character.
     pub fn consume(&mut self, len: usize) {
-        let Some((last, others)) = self.text().as_bytes()[..len].split_last() else { return };
+        let Some((&last, others)) = self.text().as_bytes()[..len].split_last() else { return };
         let position = self.next.after(others);
-        (self.last, self.next) = (position, position.after(&[*last]));
+        self.last = position;
+        self.next = position.after(&[last]);
+
         self.entry_bytes += len;
         self.consumed_bytes += len;
         while !self.window.is_char_boundary(self.consumed_bytes) {

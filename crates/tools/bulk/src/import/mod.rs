@@ -25,11 +25,11 @@ use crate::{Action, Error, Keys, Plan, Result, Selection, Skip, State, Step};
 
 /// Half of the default of `--max-txn-ops`.
 pub(crate) const BATCH_KEYS_MAX: usize = 64;
-/// Of keys and values in the file. The cluster's values probably have similar sizes.
+/// Limit on the keys and values of a batch, as they are in the file. The cluster's values probably have similar sizes.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 const CONCURRENT_BATCHES: usize = 4;
 /// The default of `--max-request-bytes`. Members do not report their limit.
-const REQUEST_BYTES_DEFAULT: usize = 3 << 19;
+const REQUEST_BYTES_DEFAULT: usize = 1536 * 1024;
 
 impl Plan {
     /// Compares the keys of a dump with those of a cluster, and calls `advance` for each. Writes nothing.
@@ -90,6 +90,7 @@ async fn compare(
             advance();
             let key = dump.key(record);
             let present = found.next_if(|kv| kv.key == key);
+
             let skip = match &present {
                 None => record.has_lease.then_some(Skip::LeaseInFile),
                 // A put would detach the key from its lease, so that a lock would never be released.
@@ -100,6 +101,7 @@ async fn compare(
                 }
                 Some(_) => (!overwrite).then_some(Skip::Differs),
             };
+
             steps.push(Step {
                 key,
                 action: if present.is_some() { Action::Change } else { Action::Create },
@@ -138,6 +140,7 @@ pub(crate) async fn read(client: &Client, keys: &[Bytes]) -> Result<Vec<KeyValue
     if keys.is_empty() {
         return Ok(Vec::new());
     }
+
     let success = keys.iter().map(|key| RequestOp { request: Some(RequestRange(range::key(key.clone()))) });
     let txn = TxnRequest { success: success.collect(), ..TxnRequest::default() };
     let response = match client.txn(txn).await {
@@ -146,6 +149,7 @@ pub(crate) async fn read(client: &Client, keys: &[Bytes]) -> Result<Vec<KeyValue
         Err(error @ client::Error::Deadline) => return Err(error.into()),
         Err(_) => return read_one_by_one(client, keys).await,
     };
+
     let found = response.responses.into_iter().filter_map(|op| match op.response {
         Some(ResponseRange(mut range)) => range.kvs.pop(),
         _ => None,

@@ -110,6 +110,7 @@ impl Parser<'_> {
             }
             Ok(())
         })?;
+
         if !has_list {
             return Err(format!("{start}: the document has no field \"keys\"; {ADVICE}").into());
         }
@@ -122,7 +123,8 @@ impl Parser<'_> {
             return if input.value::<Scalar>()?.0.is_null() { Ok(()) } else { Err(wrong_type(input)) };
         }
 
-        let (mut has_values, mut first_without_lease) = (false, None);
+        let mut has_values = false;
+        let mut first_without_lease = None;
         input.items(b']', |input| {
             let start = self.read_fields(input)?;
             let entry = Entry::new(format, &self.fields, start)?;

@@ -11,49 +11,54 @@ use super::facts::{Form, Object, Owner, Role};
 use super::{hazards, object};
 use crate::{Action, Error, Keys, Options, Plan, Result, Scan, Skip, State, count_keys, selection};
 
+/// Runs all checks, which skip steps and add warnings. A check that the user may not make only causes a warning.
 pub async fn run(plan: &mut Plan, past: &State, present: &State, options: &Options) -> Result<()> {
     let registry = plan.selection.registry.clone();
     let mut checks = Checks { plan, registry: &registry, past, present, options };
-    checks.values()?;
+    checks.check_values()?;
+
     // Each check relies on what the earlier ones have skipped or added.
     let results = [
-        checks.foreign_values().await,
-        checks.namespaces().await,
-        checks.bound_claims().await,
-        checks.surplus_claims().await,
-        checks.containers().await,
-        checks.dependencies().await,
-        checks.allocations().await,
-        checks.encodings().await,
-        checks.owners().await,
-        checks.volumes().await,
+        checks.skip_foreign_values().await,
+        checks.check_namespaces().await,
+        checks.protect_bound_claims().await,
+        checks.protect_surplus_claims().await,
+        checks.protect_containers().await,
+        checks.check_dependencies().await,
+        checks.check_allocations().await,
+        checks.check_encodings().await,
+        checks.skip_orphans().await,
+        checks.check_volumes().await,
     ];
+
     let (denied, failed): (Vec<Error>, _) =
         results.into_iter().filter_map(Result::err).partition(Error::is_denied);
     if !denied.is_empty() {
         let is_storage =
             |key: &[u8]| registry.place(key).is_some_and(|place| [CLAIMS, VOLUMES].contains(&place.resource));
-        checks
-            .positions()
-            .into_iter()
-            .filter(|(key, _)| is_storage(key))
-            .for_each(|(_, at)| checks.skip(at, Skip::Unchecked));
+        for (key, at) in checks.positions() {
+            if is_storage(&key) {
+                checks.skip(at, Skip::Unchecked);
+            }
+        }
         let prefix = printable_line(registry.prefix().as_bytes());
         plan.warnings.push(format!(
             "namespaces, owners, addresses and encodings are not checked without permission to read {prefix}"
         ));
     }
+
     if plan.writes().any(|step| step.action == Action::Delete && step.object.is_some()) {
         plan.warnings.push("objects are deleted without their finalizers; prefer `kubectl delete`".into());
     }
-    if plan.writes().any(|step| {
+    let puts_node_port = plan.writes().any(|step| {
         step.action != Action::Delete && step.object.as_ref().is_some_and(|facts| facts.has_node_port())
-    }) {
-        plan.warnings.push(
-        "for some minutes, the API server can give the node ports of reverted Services to others; restart one API server \
-             right afterwards, or create no Services for 5 minutes".into(),
-    );
+    });
+    if puts_node_port {
+        let text = "for some minutes, the API server can give the node ports of reverted Services to others; \
+                    restart one API server right afterwards, or create no Services for 5 minutes";
+        plan.warnings.push(text.into());
     }
+
     failed.into_iter().next().map_or(Ok(()), Err)
 }
 
@@ -68,9 +73,12 @@ pub(super) struct Checks<'a> {
 impl Checks<'_> {
     /// Skips a step, unless the user has asked for exactly that.
     pub fn skip(&mut self, at: usize, reason: Skip) {
+        if reason == Skip::OldEncoding && self.options.old_encodings {
+            return;
+        }
+
         let step = &mut self.plan.steps[at];
         match reason.consequence().filter(|_| self.plan.selection.is_only(&step.key)) {
-            _ if reason == Skip::OldEncoding && self.options.old_encodings => {}
             Some(consequence) => self.plan.warnings.push(consequence.into()),
             None => step.skip = step.skip.or(Some(reason)),
         }
@@ -82,6 +90,7 @@ impl Checks<'_> {
         steps.map(|(at, step)| (step.key.clone(), at)).collect()
     }
 
+    /// Returns the positions of the steps that write a wanted object, by their resource.
     pub fn puts_by_resource(&self, is_wanted: impl Fn(&Object) -> bool) -> BTreeMap<String, Vec<usize>> {
         let mut found: BTreeMap<String, Vec<usize>> = BTreeMap::new();
         for (at, step) in self.plan.steps.iter().enumerate().filter(|(_, step)| step.puts()) {
@@ -107,18 +116,24 @@ impl Checks<'_> {
     pub async fn visit(&self, resource: &str, mut each: impl FnMut(&[u8], Object) -> bool) -> Result<()> {
         let mut scan = Scan::values(range::prefix(self.registry.global_key(resource, "").as_bytes()));
         while let Some(page) = scan.next(self.present).await? {
-            if !page.iter().all(|kv| Object::read(&kv.value).is_none_or(|object| each(&kv.key, object))) {
-                break;
+            for kv in &page {
+                let Some(object) = Object::read(&kv.value) else { continue };
+                if !each(&kv.key, object) {
+                    return Ok(());
+                }
             }
         }
         Ok(())
     }
 
-    fn values(&mut self) -> Result<()> {
+    /// Skips the steps whose earlier and present values alone show a hazard.
+    fn check_values(&mut self) -> Result<()> {
         for at in self.positions().into_values() {
             let step = &self.plan.steps[at];
             let Some(object) = step.object.as_deref() else { continue };
-            let (past, value) = (step.puts().then_some(object), self.plan.spool.get(step.present)?);
+            let past = step.puts().then_some(object);
+            let value = self.plan.spool.get(step.present)?;
+
             let reason = match self.registry.place(&step.key) {
                 _ if step.puts() && object.form == Form::Damaged => Some(Skip::Unreadable),
                 _ if step.puts() && object.is_terminating => Some(Skip::Terminating),
@@ -132,6 +147,7 @@ impl Checks<'_> {
                     reason => reason,
                 },
             };
+
             if let (Action::Create, Role::CronJob { last_run, is_suspended: false }) =
                 (step.action, &object.role)
                 && !last_run.is_empty()
@@ -140,20 +156,24 @@ impl Checks<'_> {
                 let text = format!("{key} runs at once if it was due after {time}, also if it has run since");
                 self.plan.warnings.push(text);
             }
+
             let is_replaced = step.replaces && self.registry.place(&step.key).is_some();
-            reason
-                .into_iter()
-                .chain(is_replaced.then_some(Skip::Replaced))
-                .for_each(|reason| self.skip(at, reason));
+            if let Some(reason) = reason {
+                self.skip(at, reason);
+            }
+            if is_replaced {
+                self.skip(at, Skip::Replaced);
+            }
         }
         Ok(())
     }
 
     /// Keeps the namespaces and the definitions of the objects that stay.
-    async fn containers(&mut self) -> Result<()> {
+    async fn protect_containers(&mut self) -> Result<()> {
         let deleted = BTreeMap::from_iter(
             self.positions().into_iter().filter(|(_, at)| self.plan.steps[*at].action == Action::Delete),
         );
+
         for (key, at) in &deleted {
             let ranges = match self.registry.place(key).map(|place| (place, place.defined_resource())) {
                 Some((_, Some(resource))) => {
@@ -168,10 +188,10 @@ impl Checks<'_> {
                 }
                 _ => continue,
             };
+
             for (start, end) in ranges {
-                if self.present.count((start.clone(), end.clone())).await? as usize
-                    > deleted.range(start..end).count()
-                {
+                let present_count = self.present.count((start.clone(), end.clone())).await? as usize;
+                if present_count > deleted.range(start..end).count() {
                     self.skip(*at, Skip::InUse);
                     break;
                 }
@@ -180,27 +200,31 @@ impl Checks<'_> {
         Ok(())
     }
 
-    /// Skips values that are no objects, if an API server would read them. Each one creates the namespace `default`.
-    async fn foreign_values(&mut self) -> Result<()> {
-        let mut foreign =
+    /// Skips values that are not objects, if an API server would read them. The namespace `default` shows that there is
+    /// an API server, because each one creates it.
+    async fn skip_foreign_values(&mut self) -> Result<()> {
+        let foreign =
             Vec::from_iter(self.plan.steps.iter_mut().filter(|step| {
                 step.puts() && step.object.is_none() && self.registry.place(&step.key).is_some()
             }));
         if !foreign.is_empty()
             && object(self.present, &self.registry.key(Place::of_namespace("default"))).await?.is_some()
         {
-            foreign.iter_mut().for_each(|step| step.skip = Some(Skip::Unreadable));
+            for step in foreign {
+                step.skip = Some(Skip::Unreadable);
+            }
         }
         Ok(())
     }
 
     /// Keeps objects out of namespaces that are being deleted.
-    async fn namespaces(&mut self) -> Result<()> {
+    async fn check_namespaces(&mut self) -> Result<()> {
         let is_terminating = async |state: &State, key: &str| {
             object(state, key).await.map(|object| object.is_some_and(|object| object.is_terminating))
         };
         let is_whole = matches!(self.plan.selection.keys, Keys::Namespace(_));
         let written = self.written();
+
         let mut contents: BTreeMap<String, Vec<usize>> = BTreeMap::new();
         for (at, step) in self.plan.steps.iter().enumerate() {
             let name = self.registry.place(&step.key).and_then(|place| place.scope());
@@ -208,6 +232,7 @@ impl Checks<'_> {
                 contents.entry(self.registry.key(Place::of_namespace(name))).or_default().push(at);
             }
         }
+
         for (key, steps) in contents {
             if is_whole && is_terminating(self.past, &key).await? {
                 return Err(Error::Failed(
@@ -215,28 +240,31 @@ impl Checks<'_> {
                      earlier one, which the list of the namespace's changes shows".into(),
                 ));
             }
-            match is_terminating(self.present, &key).await? {
-                true if written.contains(key.as_bytes()) => self.plan.warnings.push(format!(
+
+            if !is_terminating(self.present, &key).await? {
+                continue;
+            }
+
+            if written.contains(key.as_bytes()) {
+                self.plan.warnings.push(format!(
                     "Kubernetes is deleting {} and may finish its current pass; revert again in a minute",
                     printable_line(key.as_bytes())
-                )),
-                true if is_whole => {
-                    return Err(Error::Failed(
-                        "Kubernetes is still deleting the namespace, and would delete its objects again; wait until it \
-                         is gone, or cancel the deletion with --overwrite".into(),
-                    ));
+                ));
+            } else if is_whole {
+                let text = "Kubernetes is still deleting the namespace, and would delete its objects again; wait until \
+                            it is gone, or cancel the deletion with --overwrite";
+                return Err(Error::Failed(text.into()));
+            } else {
+                for at in steps {
+                    self.plan.steps[at].skip = Some(Skip::NamespaceTerminating);
                 }
-                true => steps
-                    .into_iter()
-                    .for_each(|at| self.plan.steps[at].skip = Some(Skip::NamespaceTerminating)),
-                false => {}
             }
         }
         Ok(())
     }
 
     /// Skips objects that would share an address, a device or a disk with another one.
-    async fn allocations(&mut self) -> Result<()> {
+    async fn check_allocations(&mut self) -> Result<()> {
         let replaced = self.positions();
         for (resource, steps) in self.puts_by_resource(|object| !object.allocations.is_empty()) {
             let mut taken = BTreeSet::new();
@@ -245,13 +273,10 @@ impl Checks<'_> {
                 true
             })
             .await?;
+
             for at in steps {
-                if self.plan.steps[at]
-                    .object
-                    .iter()
-                    .flat_map(|object| &object.allocations)
-                    .any(|name| taken.contains(name))
-                {
+                let object = self.plan.steps[at].object.as_deref();
+                if object.is_some_and(|object| object.allocations.iter().any(|name| taken.contains(name))) {
                     self.skip(at, if resource == SERVICES { Skip::AddressInUse } else { Skip::Allocated });
                 }
             }
@@ -259,8 +284,9 @@ impl Checks<'_> {
         Ok(())
     }
 
-    /// Finds what the objects had and would lack. They bring their definitions and volumes along.
-    async fn dependencies(&mut self) -> Result<()> {
+    /// Finds what the objects depend on and would lack. Adds missing definitions and volumes to the plan, and warns about
+    /// the rest.
+    async fn check_dependencies(&mut self) -> Result<()> {
         let mut needed: BTreeMap<String, usize> = BTreeMap::new();
         for step in self.plan.writes().filter(|step| step.puts()) {
             let Some(place) = self.registry.place(&step.key) else { continue };
@@ -278,8 +304,11 @@ impl Checks<'_> {
                 })),
                 _ => {}
             }
-            keys.into_iter().for_each(|key| *needed.entry(key).or_default() += 1);
+            for key in keys {
+                *needed.entry(key).or_default() += 1;
+            }
         }
+
         let written = self.written();
         for (key, count) in needed.iter().map(|(key, count)| (key.as_bytes(), *count)) {
             if written.contains(key) || self.present.get(key).await?.is_some() {
@@ -288,6 +317,7 @@ impl Checks<'_> {
             if self.past.get(key).await?.is_none() {
                 continue;
             }
+
             if self.registry.place(key).is_some_and(|place| [DEFINITIONS, VOLUMES].contains(&place.resource))
                 && let Some(kv) = before_deletion(self.past, key).await?
             {
@@ -298,7 +328,8 @@ impl Checks<'_> {
                     self.skip(self.plan.steps.len() - 1, Skip::Unchecked);
                 }
             } else {
-                let (key, count) = (printable_line(key), count_keys(count));
+                let key = printable_line(key);
+                let count = count_keys(count);
                 self.plan.warnings.push(format!(
                     "{key} is needed by {count}, but is missing too; revert it first, to before its deletion"
                 ));
@@ -308,15 +339,18 @@ impl Checks<'_> {
     }
 
     /// Skips objects that the garbage collector would delete, and in turn their dependents.
-    async fn owners(&mut self) -> Result<()> {
-        let (mut exists, mut resources) = (BTreeMap::<Owner, bool>::new(), BTreeSet::new());
+    async fn skip_orphans(&mut self) -> Result<()> {
+        let mut exists = BTreeMap::<Owner, bool>::new();
+        let mut resources = BTreeSet::new();
         let mut owned =
             Vec::from_iter(self.puts_by_resource(|object| !object.owners.is_empty()).into_values().flatten());
+
         loop {
             let written =
                 self.plan.writes().filter(|step| step.puts()).filter_map(|step| step.object.as_ref());
-            let (uids, positions) =
-                (BTreeSet::from_iter(written.map(|object| object.uid.clone())), self.positions());
+            let uids = BTreeSet::from_iter(written.map(|object| object.uid.clone()));
+            let positions = self.positions();
+
             let mut orphans = BTreeSet::new();
             'steps: for at in &owned {
                 let step = &self.plan.steps[*at];
@@ -338,11 +372,14 @@ impl Checks<'_> {
                 }
                 orphans.insert(*at);
             }
+
             if orphans.is_empty() {
                 return Ok(());
             }
             owned.retain(|at| !orphans.contains(at));
-            orphans.into_iter().for_each(|at| self.skip(at, Skip::OwnerMissing));
+            for at in orphans {
+                self.skip(at, Skip::OwnerMissing);
+            }
         }
     }
 
@@ -356,12 +393,8 @@ impl Checks<'_> {
     ) -> Result<Option<Object>> {
         for resource in resources.iter().filter(|resource| may_have_kind(resource, &owner.kind)) {
             for namespace in [self.registry.place(key).and_then(|place| place.namespace), None] {
-                let found = self
-                    .afterwards(
-                        positions,
-                        &self.registry.key(Place { resource, namespace, name: &owner.name }),
-                    )
-                    .await?;
+                let owner_key = self.registry.key(Place { resource, namespace, name: &owner.name });
+                let found = self.afterwards(positions, &owner_key).await?;
                 if found.as_ref().is_some_and(|found| found.uid == owner.uid || found.form != Form::Readable)
                 {
                     return Ok(found);
@@ -371,6 +404,7 @@ impl Checks<'_> {
         Ok(None)
     }
 
+    /// Returns the keys that get a value.
     fn written(&self) -> BTreeSet<Bytes> {
         self.plan.writes().filter(|step| step.puts()).map(|step| step.key.clone()).collect()
     }

@@ -34,7 +34,7 @@ fn version(api_version: &str) -> &str {
 }
 
 impl Checks<'_> {
-    pub(super) async fn encodings(&mut self) -> Result<()> {
+    pub(super) async fn check_encodings(&mut self) -> Result<()> {
         let written = self.positions();
         for (resource, steps) in self.puts_by_resource(|_| true) {
             let name =
@@ -45,7 +45,9 @@ impl Checks<'_> {
                 }
                 None => None,
             };
-            let (mut unseen, mut doubtful) = (BTreeMap::<Encoding, Vec<usize>>::new(), Vec::new());
+
+            let mut unseen = BTreeMap::<Encoding, Vec<usize>>::new();
+            let mut doubtful = Vec::new();
             for (at, object) in
                 steps.into_iter().filter_map(|at| Some((at, self.plan.steps[at].object.as_ref()?)))
             {
@@ -59,6 +61,7 @@ impl Checks<'_> {
                     _ => unseen.entry(Encoding::of(object, definition.is_some())).or_default().push(at),
                 }
             }
+
             let mut has_evidence = false;
             self.visit(&resource, |_, other| {
                 has_evidence = true;
@@ -66,6 +69,7 @@ impl Checks<'_> {
                 !unseen.is_empty()
             })
             .await?;
+
             for (encoding, steps) in unseen {
                 match encoding {
                     // All present objects have another encoding, so the API server has probably dropped this one.
@@ -78,7 +82,9 @@ impl Checks<'_> {
                     _ => {}
                 }
             }
-            doubtful.into_iter().for_each(|at| self.skip(at, Skip::OldEncoding));
+            for at in doubtful {
+                self.skip(at, Skip::OldEncoding);
+            }
         }
         Ok(())
     }

@@ -23,6 +23,7 @@ pub struct Object {
     pub(super) role: Role,
 }
 
+/// How much of a value can be read.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub enum Form {
     #[default]
@@ -90,6 +91,7 @@ impl Object {
     pub(super) fn has_node_port(&self) -> bool {
         self.allocations.iter().any(|text| text.parse::<u16>().is_ok())
     }
+
     pub fn has_several_owners(&self) -> bool {
         self.owners.len() > 1
     }
@@ -110,6 +112,7 @@ impl Object {
             Decoded::Damaged(_) => return undecoded(Form::Damaged, String::new()),
             Decoded::Cbor | Decoded::Json(_) | Decoded::Plain(_) => return None,
         };
+
         let metadata = &object.content["metadata"];
         let owner = |owner: &Value| Owner {
             kind: text(&owner["kind"]),
@@ -144,7 +147,8 @@ fn reference(value: &Value) -> Reference {
 }
 
 fn role(object: &kubernetes::Object) -> Role {
-    let (spec, status) = (&object.content["spec"], &object.content["status"]);
+    let spec = &object.content["spec"];
+    let status = &object.content["status"];
     let is_one_of = |value: &Value, names: [&str; 2]| names.iter().any(|name| value == name);
     match builtin_kind(object) {
         "PersistentVolumeClaim" => Role::Claim { volume: text(&spec["volumeName"]) },
@@ -206,6 +210,7 @@ fn allocations(object: &kubernetes::Object) -> Vec<String> {
         }
         _ => Vec::new(),
     };
+
     let is_set = |value: &&Value| !(value.is_null() || *value == "None" || *value == "" || *value == 0);
     values.into_iter().filter(is_set).map(Value::to_string).collect()
 }

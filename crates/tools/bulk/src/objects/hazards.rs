@@ -28,14 +28,12 @@ pub fn find(place: Place<'_>, past: Option<&Object>, present: Option<&Object>) -
         _ => false,
     };
     let is_hidden = past.iter().chain(&present).any(|object| object.form != Form::Readable);
+    let may_erase_volume = place.resource == VOLUMES
+        || ([CLAIMS, "statefulsets"].contains(&place.resource) && present.is_some());
+
     match (past.map(|object| &object.role), present.map(|object| &object.role)) {
         _ if is_live => Some(Skip::LiveState),
-        _ if is_hidden
-            && (place.resource == VOLUMES
-                || [CLAIMS, "statefulsets"].contains(&place.resource) && present.is_some()) =>
-        {
-            Some(Skip::Unchecked)
-        }
+        _ if is_hidden && may_erase_volume => Some(Skip::Unchecked),
         (Some(_), _) if is_hidden && place.resource == "jobs" => Some(Skip::Unchecked),
         (None, _) if place.resource == NODES => Some(Skip::InUse),
         (Some(Role::Unfinished), _) => Some(Skip::RunsAgain),
@@ -48,7 +46,7 @@ pub fn find(place: Place<'_>, past: Option<&Object>, present: Option<&Object>) -
             Some(Role::StatefulSet { ordinals: then, deletes_claims: true }),
             Some(Role::StatefulSet { ordinals: now, .. }),
         ) if !now.is_empty() && (now.start < then.start || then.end < now.end) => Some(Skip::ErasesVolume),
-        // Any claim could take it with its data.
+        // The volume would be unbound, so any claim could take it with its data.
         (Some(Role::Volume { claim: then, .. }), Some(Role::Volume { claim: now, .. }))
             if then.uid.is_empty() && !now.uid.is_empty() =>
         {

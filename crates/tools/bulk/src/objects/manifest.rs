@@ -34,10 +34,11 @@ impl Plan {
                 step.skip,
                 Some(AddressInUse | NamespaceTerminating | OldEncoding | OwnerMissing | Replaced)
             );
-            step.puts() || is_accepted && step.past.len > 0
+            step.puts() || (is_accepted && step.past.len > 0)
         };
         let wanted = || self.steps.iter().filter(is_wanted);
         let uids = BTreeSet::from_iter(wanted().filter_map(|step| Some(step.object.as_ref()?.uid.as_str())));
+
         let mut left_out: BTreeMap<&str, Vec<&Step>> = BTreeMap::new();
         // A namespace may be in the last wave, but kubectl needs it before its objects.
         let mut steps = Vec::from_iter(wanted());
@@ -57,6 +58,7 @@ impl Plan {
             };
             left_out.entry(reason).or_default().push(step);
         }
+
         let mut lines = preview::skipped(
             "Left out",
             self.steps.iter().filter(|step| !is_wanted(step) && step.skip != Some(Skip::New)),
@@ -90,7 +92,8 @@ pub fn is_finished(object: &Object) -> bool {
 
 /// Returns whether a controller would create the object. Others with an owner, such as Secrets, can hold unique data.
 fn is_derived(object: &Object, uids: &BTreeSet<&str>) -> bool {
-    let (content, metadata) = (&object.content, &object.content["metadata"]);
+    let content = &object.content;
+    let metadata = &content["metadata"];
     match builtin_kind(object) {
         "Event" => true,
         "Pod" | "ReplicaSet" | "Job" | "ControllerRevision" | "EndpointSlice" => {
@@ -116,20 +119,26 @@ fn is_derived(object: &Object, uids: &BTreeSet<&str>) -> bool {
     }
 }
 
+/// Removes the fields that the API server would refuse or generate again.
 fn clean(object: &mut Object, step: &Step) {
     let kind = builtin_kind(object).to_owned();
     let content = &mut object.content;
     for (_, parent, names) in GENERATED.iter().filter(|(of, ..)| of.is_empty() || *of == kind) {
-        names.iter().for_each(|name| remove(content, parent, name));
+        for name in *names {
+            remove(content, parent, name);
+        }
     }
+
     if kind == "Service" && content["spec"]["clusterIP"] != "None" {
-        ["clusterIP", "clusterIPs", "healthCheckNodePort"]
-            .iter()
-            .for_each(|name| remove(content, "/spec", name));
+        for name in ["clusterIP", "clusterIPs", "healthCheckNodePort"] {
+            remove(content, "/spec", name);
+        }
     }
     if step.skip == Some(Skip::AddressInUse) {
         let ports = content.pointer_mut("/spec/ports").and_then(Value::as_array_mut);
-        ports.into_iter().flatten().for_each(|port| remove(port, "", "nodePort"));
+        for port in ports.into_iter().flatten() {
+            remove(port, "", "nodePort");
+        }
     }
     if kind == "Secret" && content["type"] == "kubernetes.io/service-account-token" {
         remove(content, "", "data");

@@ -48,11 +48,12 @@ pub async fn find_removed(plan: &Plan, present: &State) -> Result<Vec<usize>> {
     if !owned.is_empty() {
         tokio::time::sleep(REACTION_TIME).await;
     }
+
     let reads = stream::iter(owned).map(async |(at, key, uid)| -> Result<Option<usize>> {
         let now = present.get(key).await?.and_then(|kv| Object::read(&kv.value));
-        Ok(now
-            .is_none_or(|now| now.is_terminating || now.form == Form::Readable && now.uid != *uid)
-            .then_some(at))
+        let is_removed =
+            now.is_none_or(|now| now.is_terminating || (now.form == Form::Readable && now.uid != *uid));
+        Ok(is_removed.then_some(at))
     });
     Ok(reads.buffered(READS_MAX).try_collect::<Vec<_>>().await?.into_iter().flatten().collect())
 }

@@ -15,7 +15,7 @@ use kubernetes::registry::{CLAIMS, DEFINITIONS, ENDPOINTS, NAMESPACES, Place, Re
 use super::Form;
 use crate::{Action, Step};
 
-/// Ends a cycle of owners.
+/// Limit on the levels of owners that are followed, because owners can form a cycle.
 const DEPTH_MAX: usize = 8;
 
 /// The place of a step in the order. It sorts after those of all its owners.
@@ -23,31 +23,39 @@ const DEPTH_MAX: usize = 8;
 pub struct Position {
     /// There is a pause before each further wave.
     pub wave: usize,
+    /// Orders the resources within a wave.
     pub rank: usize,
+    /// The index of the step that is the topmost owner.
     pub family: usize,
     /// 0 for the first step of a family.
     pub depth: usize,
 }
 
+/// Gives each step its position, and sorts the steps by it.
 pub fn arrange(steps: &mut [Step], registry: &Registry) {
     let parents = parents(steps, registry);
     let own =
         |(at, step): (usize, &Step)| Position { wave: 0, rank: rank(step, registry), family: at, depth: 0 };
     let mut positions = Vec::from_iter(steps.iter().enumerate().map(own));
+
     for _ in 0..DEPTH_MAX {
         let place = |at: usize| {
             let after = |parent: &usize| {
-                let (position, waits) =
-                    (positions[*parent], has_owner(&steps[at]) && has_owner(&steps[*parent]));
+                let position = positions[*parent];
+                let waits = has_owner(&steps[at]) && has_owner(&steps[*parent]);
                 Position { wave: position.wave + usize::from(waits), depth: position.depth + 1, ..position }
             };
             parents[at].iter().map(after).max().unwrap_or(positions[at])
         };
         positions = (0..steps.len()).map(place).collect();
     }
+
     delay_volumes(steps, &mut positions, registry);
     delay_namespaces(steps, &mut positions, registry);
-    steps.iter_mut().zip(positions).for_each(|(step, position)| step.position = position);
+
+    for (step, position) in steps.iter_mut().zip(positions) {
+        step.position = position;
+    }
     steps.sort_by_key(|step| (step.position, step.object.as_ref().is_some_and(|object| object.is_idle)));
 }
 
@@ -66,13 +74,16 @@ fn delay_volumes(steps: &[Step], positions: &mut [Position], registry: &Registry
         .filter(|(step, _)| is(step, CLAIMS))
         .map(|(_, position)| position.wave + 1)
         .max();
+
     for (_, position) in steps.iter().zip(positions).filter(|(step, _)| is(step, VOLUMES)) {
         position.wave = position.wave.max(wave.unwrap_or(0));
     }
 }
 
+/// Moves a new namespace behind its objects if controllers could replace them, unless the namespace owns an object.
 fn delay_namespaces(steps: &[Step], positions: &mut [Position], registry: &Registry) {
-    let (mut delayed, mut owning) = (HashSet::new(), HashSet::new());
+    let mut delayed = HashSet::new();
+    let mut owning = HashSet::new();
     for (step, object) in
         steps.iter().filter(|step| step.puts()).filter_map(|step| Some((step, step.object.as_ref()?)))
     {
@@ -83,6 +94,7 @@ fn delay_namespaces(steps: &[Step], positions: &mut [Position], registry: &Regis
             delayed.extend(registry.place(&step.key).and_then(|place| place.namespace));
         }
     }
+
     let keys: HashSet<Bytes> =
         delayed.difference(&owning).map(|name| registry.key(Place::of_namespace(name)).into()).collect();
     let last_wave = positions.iter().map(|position| position.wave).max().unwrap_or(0);
@@ -99,6 +111,7 @@ fn parents(steps: &[Step], registry: &Registry) -> Vec<Vec<usize>> {
     let by_key: HashMap<&[u8], usize> = puts().map(|(at, step)| (&step.key[..], at)).collect();
     let by_uid: HashMap<&str, usize> =
         puts().filter_map(|(at, step)| Some((step.object.as_ref()?.uid.as_str(), at))).collect();
+
     let of = |step: &Step| {
         let creator = registry.place(&step.key).and_then(|place| match (place.resource, place.name) {
             ("serviceaccounts", "default") | ("configmaps", "kube-root-ca.crt") => {
@@ -118,7 +131,8 @@ fn parents(steps: &[Step], registry: &Registry) -> Vec<Vec<usize>> {
     steps.iter().map(|step| if step.puts() { of(step) } else { Vec::new() }).collect()
 }
 
-/// Puts what workloads need before them. Owners cannot be read from encrypted objects, so the usual dependents go last.
+/// Returns the place of a step within its wave: lower ranks are written first, so that what workloads need precedes them.
+/// The owners of an encrypted object cannot be read, so the resources that usually are dependents go last.
 fn rank(step: &Step, registry: &Registry) -> usize {
     let resource = registry.place(&step.key).map_or("", |place| place.resource);
     let hides_owners = step.object.as_ref().is_some_and(|object| object.form != Form::Readable);

@@ -12,7 +12,8 @@ const CANDIDATES_MAX: usize = 100;
 
 /// Corrects the prefix of the selection. Each API server creates the namespace `default` below its own.
 pub async fn locate(plan: &mut Plan, past: &State, present: &State) -> Result<()> {
-    let (mut tried, mut found) = (BTreeSet::new(), Vec::<Registry>::new());
+    let mut tried = BTreeSet::new();
+    let mut found = Vec::<Registry>::new();
     for key in
         plan.writes().filter(|step| step.object.is_some()).flat_map(|step| std::str::from_utf8(&step.key))
     {
@@ -22,6 +23,7 @@ pub async fn locate(plan: &mut Plan, past: &State, present: &State) -> Result<()
             {
                 break;
             }
+
             let registry = Registry::new(folder);
             if registry.prefix() == folder
                 && tried.insert(folder)
@@ -31,6 +33,7 @@ pub async fn locate(plan: &mut Plan, past: &State, present: &State) -> Result<()
             }
         }
     }
+
     if let [first, second, ..] = &found[..] {
         let [first, second] = [first, second].map(|registry| printable_line(registry.prefix().as_bytes()));
         return Err(Error::Failed(format!(
@@ -47,8 +50,8 @@ async fn is_used(registry: &Registry, state: &State) -> Result<bool> {
     Ok(namespace(registry, state, "default").await?.is_some())
 }
 
-/// Returns whether the states are those of two Kubernetes clusters, if both tell. `kube-system` cannot be deleted, and
-/// keeps its UID in a restore.
+/// Returns whether the states are those of two Kubernetes clusters, or `None` if one has no readable `kube-system`. That
+/// namespace cannot be deleted, and keeps its UID in a restore.
 pub async fn is_other_cluster(registry: &Registry, past: &State, present: &State) -> Result<Option<bool>> {
     let uid = async |state: &State| -> Result<Option<String>> {
         Ok(namespace(registry, state, "kube-system")

@@ -17,6 +17,12 @@ fn holds(claim: Option<Object>, reference: &Reference) -> bool {
     claim.is_some_and(|claim| claim.uid == reference.uid && !claim.is_terminating)
 }
 
+/// Returns whether a volume is being deleted, or is bound to another claim than that with `claim_uid`.
+fn is_lost_to_claim(volume: &Object, claim_uid: &str) -> bool {
+    let Role::Volume { claim, .. } = &volume.role else { return false };
+    volume.is_terminating || (!claim.uid.is_empty() && claim.uid != claim_uid)
+}
+
 /// Returns the claim without which the volume of a step would be erased.
 fn vital_claim(step: &Step) -> Option<&Reference> {
     match &step.object.as_ref().filter(|_| step.puts())?.role {
@@ -33,26 +39,33 @@ pub async fn is_still_safe(step: &Step, registry: &Registry, present: &State) ->
 
 impl Checks<'_> {
     /// Skips what would take a volume from its claim: writes to either, and the deletion of an owner of the claim.
-    pub(super) async fn bound_claims(&mut self) -> Result<()> {
-        let (mut claims, mut vital, written) = (Vec::new(), Vec::new(), self.positions());
+    pub(super) async fn protect_bound_claims(&mut self) -> Result<()> {
+        let written = self.positions();
         if self.plan.writes().all(|step| step.action == Action::Create) {
             return Ok(());
         }
+
+        let mut claims = Vec::new();
         self.visit(CLAIMS, |key, claim| {
             claims.push((key.to_vec(), claim));
             true
         })
         .await?;
+
+        let mut vital = Vec::new();
         let has_removal = self.plan.writes().any(Step::removes);
         for (key, claim) in claims {
             let Role::Claim { volume: name } = &claim.role else { continue };
             let volume_key = self.registry.global_key(VOLUMES, name);
             let [claim_step, volume_step] =
                 [&key[..], volume_key.as_bytes()].map(|key| written.get(key).copied());
-            if claim_step.or(volume_step).is_none() && (claim.owners.is_empty() || !has_removal) {
+            let is_written = claim_step.or(volume_step).is_some();
+            let may_lose_owner = has_removal && !claim.owners.is_empty();
+            if !is_written && !may_lose_owner {
                 continue;
             }
             let Some(volume) = object(self.present, &volume_key).await? else { continue };
+
             let role = |at: &usize| {
                 Some(&self.plan.steps[*at])
                     .filter(|step| step.puts())
@@ -62,12 +75,16 @@ impl Checks<'_> {
             let unbinds = volume_step.filter(
                 |at| !matches!(role(at), Some(Role::Volume { claim: then, .. }) if then.uid == claim.uid),
             );
-            rebinds.into_iter().chain(unbinds).for_each(|at| self.skip(at, Skip::ErasesVolume));
+            for at in rebinds.into_iter().chain(unbinds) {
+                self.skip(at, Skip::ErasesVolume);
+            }
+
             if volume.form != Form::Readable || matches!(volume.role, Role::Volume { is_reclaimed: true, .. })
             {
                 vital.push((key, claim));
             }
         }
+
         if has_removal { self.spare(vital).await } else { Ok(()) }
     }
 
@@ -76,20 +93,19 @@ impl Checks<'_> {
         if objects.is_empty() {
             return Ok(());
         }
-        let (mut uids, resources) =
-            (BTreeSet::new(), crate::selection::resources(self.registry, self.present).await?);
+
+        let resources = crate::selection::resources(self.registry, self.present).await?;
+        let mut uids = BTreeSet::new();
         while let Some((key, object)) = objects.pop() {
             uids.insert(object.uid);
             for owner in object.owners {
                 if uids.insert(owner.uid.clone()) {
-                    objects.extend(
-                        self.find_owner(&BTreeMap::new(), &resources, &key, &owner)
-                            .await?
-                            .map(|owner| (key.clone(), owner)),
-                    );
+                    let found = self.find_owner(&BTreeMap::new(), &resources, &key, &owner).await?;
+                    objects.extend(found.map(|owner| (key.clone(), owner)));
                 }
             }
         }
+
         for at in Vec::from_iter((0..self.plan.steps.len()).filter(|at| self.plan.steps[*at].removes())) {
             let present = Object::read(&self.plan.spool.get(self.plan.steps[at].present)?);
             if present.is_some_and(|present| !present.uid.is_empty() && uids.contains(&present.uid)) {
@@ -100,7 +116,7 @@ impl Checks<'_> {
     }
 
     /// Skips a StatefulSet that would adopt more replicas than it wants, and delete their claims `TEMPLATE-SET-ORDINAL`.
-    pub(super) async fn surplus_claims(&mut self) -> Result<()> {
+    pub(super) async fn protect_surplus_claims(&mut self) -> Result<()> {
         for at in self.positions().into_values() {
             let step = &self.plan.steps[at];
             let Some(Object { role: Role::StatefulSet { ordinals, deletes_claims: true }, .. }) =
@@ -111,7 +127,9 @@ impl Checks<'_> {
             let Some(Place { namespace: Some(namespace), name, .. }) = self.registry.place(&step.key) else {
                 continue;
             };
-            let (infix, mut has_surplus) = (format!("-{name}-"), false);
+
+            let infix = format!("-{name}-");
+            let mut has_surplus = false;
             self.visit(&format!("{CLAIMS}/{namespace}"), |key, _| {
                 let ordinal =
                     String::from_utf8_lossy(key).rsplit_once(&infix).and_then(|(_, rest)| rest.parse().ok());
@@ -127,7 +145,7 @@ impl Checks<'_> {
     }
 
     /// Skips the volumes that would be reclaimed, and warns about claims that may not get their data back.
-    pub(super) async fn volumes(&mut self) -> Result<()> {
+    pub(super) async fn check_volumes(&mut self) -> Result<()> {
         let written = self.positions();
         for at in 0..self.plan.steps.len() {
             let step = &self.plan.steps[at];
@@ -146,7 +164,7 @@ impl Checks<'_> {
                 step.object.as_deref().filter(|_| step.puts())
                 && let Some(volume) =
                     self.afterwards(&written, &self.registry.global_key(VOLUMES, volume)).await?
-                && matches!(&volume.role, Role::Volume { claim, .. } if volume.is_terminating || !claim.uid.is_empty() && claim.uid != *uid)
+                && is_lost_to_claim(&volume, uid)
             {
                 let text = format!(
                     "the volume of {} is being deleted or has another claim; see `kubectl get pv`",

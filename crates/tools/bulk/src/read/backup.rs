@@ -66,11 +66,13 @@ struct Logged {
 impl Backup {
     /// Replays up to the moment that flags of `etcdutl backup export` select. The file has no name afterwards.
     pub async fn export(&self, flags: &[String]) -> Result<(SnapshotFile, Exported)> {
-        let (dir, mut exported) = (private_dir()?, None::<Exported>);
+        let dir = private_dir()?;
         let path = dir.path().join("db");
         let mut command = self.command("export", flags, dir.path());
+
+        let mut exported = None::<Exported>;
         let remarks = run(command.arg(&path), |line| exported = Some(line)).await?;
-        let exported = exported.ok_or_else(|| foreign("no output"))?;
+        let exported = exported.ok_or_else(|| unusable_etcdutl("no output"))?;
         Ok((SnapshotFile::open(&path).await?, Exported { remarks, ..exported }))
     }
 
@@ -105,6 +107,7 @@ impl Backup {
         let beside = std::env::current_exe().ok().map(|own| own.with_file_name("etcdutl"));
         let program =
             beside.filter(|path| path.exists()).map_or(OsString::from("etcdutl"), PathBuf::into_os_string);
+
         let mut command = Command::new(program);
         command
             .args(["backup", name, "--write-out=json"])
@@ -119,25 +122,28 @@ impl Backup {
 
 /// Passes on each line of the output, and returns stderr.
 async fn run<T: DeserializeOwned>(command: &mut Command, mut each: impl FnMut(T)) -> Result<String> {
-    let mut child = command.spawn().map_err(|error| foreign(golang::io_error(&error)))?;
-    let mut lines = BufReader::new(child.stdout.take().ok_or_else(|| foreign("no output"))?).lines();
+    let mut child = command.spawn().map_err(|error| unusable_etcdutl(golang::io_error(&error)))?;
+    let stdout = child.stdout.take().ok_or_else(|| unusable_etcdutl("no output"))?;
+    let mut lines = BufReader::new(stdout).lines();
     let read = async {
         while let Some(line) = lines.next_line().await? {
             each(serde_json::from_str(&line)?);
         }
         Ok(())
     };
-    let ((), output) = tokio::try_join!(read, child.wait_with_output()).map_err(foreign)?;
+    let ((), output) = tokio::try_join!(read, child.wait_with_output()).map_err(unusable_etcdutl)?;
+
     let stderr = String::from_utf8_lossy(&output.stderr);
     // The error goes before the warnings.
     let stderr = match format!("\n{stderr}").split_once("\nError: ") {
         Some((remarks, error)) => format!("{}{remarks}", error.trim_end()),
         None => stderr.into_owned(),
     };
+
     if output.status.success() {
         Ok(stderr)
-    } else if stderr.starts_with("unknown ") || stderr.contains("--data-dir") {
-        Err(foreign("it is that of Go etcd"))
+    } else if is_go_usage_error(&stderr) {
+        Err(unusable_etcdutl("it is that of Go etcd"))
     } else if stderr.is_empty() && output.status.code().is_some() {
         Err(Error::Reported)
     } else if stderr.is_empty() {
@@ -147,7 +153,12 @@ async fn run<T: DeserializeOwned>(command: &mut Command, mut each: impl FnMut(T)
     }
 }
 
-fn foreign(cause: impl std::fmt::Display) -> Error {
+/// Returns whether this is how the `etcdutl` of Go etcd refuses the arguments of `backup`.
+fn is_go_usage_error(stderr: &str) -> bool {
+    stderr.starts_with("unknown ") || stderr.contains("--data-dir")
+}
+
+fn unusable_etcdutl(cause: impl std::fmt::Display) -> Error {
     Error::Failed(format!("a backup is read with etcdutl, which does not work: {cause}; {INSTALL}"))
 }
 

@@ -59,7 +59,8 @@ impl State {
                 Ok(client.range(RangeRequest { serializable: *serializable, ..request }).await?)
             }
             Origin::File(kv, _) => {
-                let (kv, query) = (kv.clone(), store::range::query(&request));
+                let kv = kv.clone();
+                let query = store::range::query(&request);
                 blocking(move || store::range::response(kv.range(&query)?).map_err(Error::damaged)).await
             }
         }
@@ -96,7 +97,8 @@ impl State {
 
     /// Returns the oldest revision that is not compacted. It is found by bisection, because no cheap call returns it.
     pub async fn oldest_revision(&self, key: &[u8]) -> Result<i64> {
-        let (mut low, mut high) = (1, self.at(0).latest_revision(key).await?);
+        let mut low = 1;
+        let mut high = self.at(0).latest_revision(key).await?;
         while low < high {
             let middle = low.midpoint(high);
             match self.at(middle).latest_revision(key).await {

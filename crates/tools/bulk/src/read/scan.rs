@@ -9,11 +9,16 @@ use mvcc::key_after;
 use proto::etcdserverpb::{RangeRequest, RangeResponse};
 use proto::mvccpb::KeyValue;
 
+use crate::error::MESSAGE_TOO_LARGE;
 use crate::{KeyRange, Result, State};
 
 const PAGE_KEYS_MAX: usize = 1000;
-/// Large values can follow small ones.
+/// Limit on the keys of a page with values. It is lower, because large values can follow small ones.
 const PAGE_VALUES_MAX: usize = 250;
+/// The first page with values is small, because nothing is known about their size yet.
+const FIRST_PAGE_VALUES: usize = 16;
+/// The factor by which the limit may grow from one page to the next.
+const PAGE_GROWTH_MAX: usize = 4;
 /// The limit adapts, so that a page has about this size.
 const PAGE_BYTES: usize = 4 << 20;
 /// A window with more keys is narrowed.
@@ -37,7 +42,8 @@ pub struct Scan {
 impl Scan {
     /// Starts a scan without values.
     pub fn keys(range: KeyRange) -> Scan {
-        let (window, (start, end)) = (Scan::prefix_of(&range).to_vec(), range);
+        let window = Scan::prefix_of(&range).to_vec();
+        let (start, end) = range;
         let cursor = (end.is_empty() || is_before(&start, &end)).then_some(start);
         Scan {
             prefix_len: window.len(),
@@ -52,7 +58,7 @@ impl Scan {
 
     /// Starts a scan with values.
     pub fn values(range: KeyRange) -> Scan {
-        Scan { limit: 16, keys_only: false, ..Scan::keys(range) }
+        Scan { limit: FIRST_PAGE_VALUES, keys_only: false, ..Scan::keys(range) }
     }
 
     /// Returns a prefix of all keys in a range.
@@ -74,7 +80,7 @@ impl Scan {
         while let Some(request) = self.request() {
             match state.range(request).await {
                 Ok(response) => return Ok(Some(self.advance(response))),
-                Err(error) if error.has("larger than max") && self.limit > 1 => self.limit = 1,
+                Err(error) if error.has(MESSAGE_TOO_LARGE) && self.limit > 1 => self.limit = 1,
                 Err(error) => return Err(error),
             }
         }
@@ -105,7 +111,8 @@ impl Scan {
     }
 
     fn request(&self) -> Option<RangeRequest> {
-        let (window_end, limit) = (range::prefix_end(&self.window), self.limit as i64);
+        let window_end = range::prefix_end(&self.window);
+        let limit = self.limit as i64;
         let range_end = if window_end[..] != [0] && is_before(&window_end, &self.end) {
             window_end
         } else {
@@ -117,9 +124,11 @@ impl Scan {
     fn advance(&mut self, RangeResponse { kvs, more, count, .. }: RangeResponse) -> Vec<KeyValue> {
         self.total.get_or_insert(count);
         let (Some(first), Some(last), true) = (kvs.first(), kvs.last(), more) else {
+            // The window has no keys left.
             self.skip_prefix(&self.window.clone());
             return kvs;
         };
+
         if count > WINDOW_KEYS_MAX {
             let len =
                 self.window.len().midpoint(common_len(&first.key, &last.key)).max(self.window.len() + 1);
@@ -127,9 +136,11 @@ impl Scan {
                 last.key.iter().take(len.min(self.prefix_len + WINDOW_DEPTH_MAX)).copied().collect();
         }
         self.skip_to(key_after(&last.key));
+
         let bytes: usize = kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum();
         let limit_max = if self.keys_only { PAGE_KEYS_MAX } else { PAGE_VALUES_MAX };
-        self.limit = (kvs.len() * PAGE_BYTES / bytes.max(1)).clamp(1, limit_max.min(self.limit * 4));
+        let limit_max = limit_max.min(self.limit * PAGE_GROWTH_MAX);
+        self.limit = (kvs.len() * PAGE_BYTES / bytes.max(1)).clamp(1, limit_max);
         kvs
     }
 }

@@ -42,11 +42,13 @@ impl SnapshotFile {
                 };
                 Error::Failed(format!("{error}\n{advice}"))
             };
+
             let file = restore::source::Source::open(&OsDisk, &path).map_err(explain)?;
             let reader = Reader::open_checked(&OsDisk, &path)
                 .map_err(|error| explain(restore::Error::database(&path, error)))?;
             let hash = file.has_hash.then(|| file.read(|_| Ok(()))).transpose().map_err(explain)?;
             let is_intact = hash.map(|hash| file.check(hash).is_ok());
+
             let tx = reader.read();
             Ok(SnapshotFile {
                 path: path.clone(),

@@ -39,13 +39,16 @@ impl Plan {
             selection,
             spool: Spool::new(),
         };
+
         let has_other_history = plan.compare(ranges, past, &present, options).await?;
         objects::locate(&mut plan, past, &present).await?;
         plan.check_source(client, past, has_other_history, options).await?;
+
         let ranges = plan.custom_resources(options);
         let delete = options.delete && options.max_mod_revision.is_some();
         plan.compare(ranges, past, &present, &Options { overwrite: false, delete, ..options.clone() })
             .await?;
+
         plan.check_leases(client, options).await?;
         objects::adapt(&mut plan, past, &present, options).await?;
         Ok(plan)
@@ -56,7 +59,7 @@ impl Plan {
         let registry = &self.selection.registry;
         let is_whole = |step: &&Step| {
             let is_undone = step.action == Action::Delete && options.max_mod_revision.is_some();
-            step.replaces || step.skip.is_none() && (step.action == Action::Create || is_undone)
+            step.replaces || (step.skip.is_none() && (step.action == Action::Create || is_undone))
         };
         let resources = self
             .steps
@@ -81,7 +84,8 @@ impl Plan {
         options: &Options,
     ) -> Result<()> {
         let Some(members) = past.members() else { return Ok(()) };
-        let (present, key) = (State::of_cluster(client), self.selection.bounds().0);
+        let present = State::of_cluster(client);
+        let key = self.selection.bounds().0;
         let is_other = match objects::is_other_cluster(&self.selection.registry, past, &present).await? {
             Some(true) if !options.other_cluster => {
                 return Err(Error::Failed(format!(
@@ -99,6 +103,7 @@ impl Plan {
                         .is_ok_and(|list| list.members.iter().all(|member| !members.contains(&member.id)))
             }
         };
+
         if is_other {
             self.warnings.push("this state is from another cluster, or from before a restore; check --endpoints and the source".into());
         }
@@ -120,8 +125,10 @@ impl Plan {
             let mut limit = options
                 .max_mod_revision
                 .map(|revision| Cursor::new(&present.at(revision), Scan::keys(range)));
+
             while let Some(key) = [old.peek().await?, new.peek().await?].into_iter().flatten().min() {
-                let (old, new) = (old.take(&key).await?, new.take(&key).await?);
+                let old = old.take(&key).await?;
+                let new = new.take(&key).await?;
                 let at_limit = match &mut limit {
                     Some(limit) => limit.take(&key).await?,
                     None => None,
@@ -130,6 +137,7 @@ impl Plan {
                     Some(kv) => is_foreign(kv, old.is_none(), options),
                     None => at_limit.is_some(),
                 };
+
                 has_other_history |= old
                     .as_ref()
                     .zip(new.as_ref())
@@ -150,6 +158,7 @@ impl Plan {
             .buffer_unordered(LEASE_REQUESTS_MAX)
             .try_collect()
             .await?;
+
         for step in self.steps.iter_mut().filter(|step| step.puts() && ended.contains(&Some(step.lease))) {
             step.lease = 0;
             step.skip = (!options.without_leases).then_some(Skip::LeaseEnded);
@@ -158,14 +167,17 @@ impl Plan {
     }
 }
 
-/// Returns whether the options leave a key alone. Controllers soon write the status of a new object, so its creation
-/// decides.
+/// Returns whether the options leave a key alone because another client has written it. For a new object with a status,
+/// the revision of its creation decides, because controllers write the status soon afterwards.
 fn is_foreign(kv: &KeyValue, is_new: bool, options: &Options) -> bool {
     let is_kept = |revision: i64| {
         options.max_mod_revision.is_some_and(|max| revision > max)
             || options.kept_revisions.contains(&revision)
     };
-    let has_status = || matches!(kubernetes::decode(&kv.value), Decoded::Object(object) if object.content["status"].is_object());
+    let has_status = || match kubernetes::decode(&kv.value) {
+        Decoded::Object(object) => object.content["status"].is_object(),
+        _ => false,
+    };
     is_kept(kv.mod_revision) && (!is_new || is_kept(kv.create_revision) || !has_status())
 }
 

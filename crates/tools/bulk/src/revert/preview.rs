@@ -19,7 +19,8 @@ pub const SECRET_NOTE: &str = "The value may be a Secret, and is not shown.";
 impl Plan {
     /// Describes what would be done, with at most `limit` keys in each list.
     pub fn preview(&self, limit: usize) -> Result<Vec<String>> {
-        let (mut lines, mut sums) = (Vec::new(), Vec::new());
+        let mut lines = Vec::new();
+        let mut sums = Vec::new();
         for (action, verb) in
             [(Action::Create, "Create"), (Action::Change, "Change"), (Action::Delete, "Delete")]
         {
@@ -37,12 +38,13 @@ impl Plan {
                 lines.push(format!("  and {} more{}", steps.len() - limit, self.resources(&steps[limit..])));
             }
         }
+
         lines.extend(skipped("Skip", self.steps.iter(), limit));
         lines.extend(self.warnings.iter().take(limit).map(|warning| format!("Warning: {warning}")));
-        lines.extend(
-            (self.warnings.len() > limit)
-                .then(|| format!("  and {} more warnings", self.warnings.len() - limit)),
-        );
+        if self.warnings.len() > limit {
+            lines.push(format!("  and {} more warnings", self.warnings.len() - limit));
+        }
+
         let skipped = self.steps.len() - self.writes().count();
         lines.push(format!("{}, {skipped} skipped, {} unchanged.", sums.join(", "), self.unchanged));
         Ok(lines)
@@ -66,7 +68,8 @@ impl Plan {
         if step.action != Action::Change || step.skip.is_some() {
             return Ok(Vec::new());
         }
-        let (present, past) = (self.spool.get(step.present)?, self.spool.get(step.past)?);
+        let present = self.spool.get(step.present)?;
+        let past = self.spool.get(step.past)?;
         if present == past {
             return Ok(vec!["The key had no lease.".into()]);
         }
@@ -112,13 +115,15 @@ pub fn short_difference(present: &[u8], new: &[u8]) -> Vec<String> {
 }
 
 fn value_difference(present: &[u8], written: &[u8], is_object: bool) -> Vec<String> {
-    let (mut old, mut new) = (readable(present), readable(written));
+    let mut old = readable(present);
+    let mut new = readable(written);
     if old == new {
         if is_object {
             return vec!["The values are encrypted, or differ only in managed fields or encoding.".into()];
         }
         // Parsing JSON drops white space and rounds long numbers.
-        (old, new) = (wrap(&golang::quote(present)), wrap(&golang::quote(written)));
+        old = wrap(&golang::quote(present));
+        new = wrap(&golang::quote(written));
     }
     let diff = TextDiff::configure().timeout(DIFFERENCE_TIMEOUT).diff_lines(old.as_str(), new.as_str());
     let text = diff.unified_diff().context_radius(2).to_string();
@@ -132,10 +137,12 @@ fn indented(difference: &[String], limit: usize) -> Vec<String> {
 
 /// Lists the skipped ones of some steps by reason.
 pub(crate) fn skipped<'a>(verb: &str, steps: impl Iterator<Item = &'a Step>, limit: usize) -> Vec<String> {
-    let (mut by_reason, mut lines) = (BTreeMap::<Skip, Vec<&Step>>::new(), Vec::new());
+    let mut by_reason = BTreeMap::<Skip, Vec<&Step>>::new();
     for (reason, step) in steps.filter_map(|step| Some((step.skip?, step))) {
         by_reason.entry(reason).or_default().push(step);
     }
+
+    let mut lines = Vec::new();
     for (reason, steps) in by_reason {
         lines.push(format!("{verb} {} ({}):", count_keys(steps.len()), reason.explanation()));
         lines.extend(keys(&steps, limit));
@@ -161,7 +168,8 @@ fn readable(value: &[u8]) -> String {
 }
 
 fn wrap(text: &str) -> String {
-    let (mut wrapped, mut column) = (String::new(), 0);
+    let mut wrapped = String::new();
+    let mut column = 0;
     for c in text.strip_suffix('\n').unwrap_or(text).chars() {
         column = if c == '\n' { 0 } else { column + 1 };
         if column > LINE_CHARS_MAX {

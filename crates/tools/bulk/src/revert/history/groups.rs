@@ -14,8 +14,10 @@ use kubernetes::registry::{DEFINITIONS, NAMESPACES, Place};
 use super::{Change, Kind};
 use crate::{Keys, Selection};
 
+// The indexes of the two series of groups, which are formed independently.
 const PUTS: usize = 0;
 const DELETIONS: usize = 1;
+
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 /// Where times are unknown, this many revisions count as a pause.
 const PAUSE_REVISIONS_MAX: i64 = 200;
@@ -64,11 +66,12 @@ pub struct Groups {
     pub(super) selection: Selection,
     /// By their number.
     groups: BTreeMap<usize, Group>,
+    /// Number of groups so far, including those that were dropped.
     count: usize,
     /// The changes of the latest revision.
     pending: Vec<Change>,
     timeline: Timeline,
-    /// By key and manager. Those of a deleted object are dropped, because its key may have another one by now.
+    /// The edits by key and manager. Those of a deleted object are dropped, because another object may get its key.
     edits: HashMap<Bytes, HashMap<String, Vec<Change>>>,
 }
 
@@ -79,7 +82,9 @@ struct Timeline {
     open: [Option<usize>; 2],
     /// The revisions in the open group of deletions.
     deletions: Vec<Vec<Change>>,
+    /// The number of the group in which each terminating object was marked for deletion.
     terminating: HashMap<Bytes, usize>,
+    /// The revision of the latest put of each key.
     last_puts: HashMap<Bytes, i64>,
 }
 
@@ -105,16 +110,18 @@ impl Groups {
         if is_noise || !self.selection.contains(&change.key) {
             return;
         }
-        if self
+
+        let starts_revision = self
             .pending
             .last()
-            .is_some_and(|last| (last.timeline, last.revision) != (change.timeline, change.revision))
-        {
+            .is_some_and(|last| (last.timeline, last.revision) != (change.timeline, change.revision));
+        if starts_revision {
             self.flush();
         }
         if self.timeline.number != change.timeline {
             self.timeline = Timeline { number: change.timeline, ..Timeline::default() };
         }
+
         if change.kind == Kind::Delete {
             self.edits.remove(&change.key);
         }
@@ -142,13 +149,16 @@ impl Groups {
         (self.groups.into_values().collect(), omitted)
     }
 
+    /// Assigns the changes of the latest revision to groups.
     fn flush(&mut self) {
-        let mut lanes = [Vec::new(), Vec::new()];
+        let mut series = [Vec::new(), Vec::new()];
         for change in std::mem::take(&mut self.pending) {
-            let (registry, terminating) = (&self.selection.registry, &mut self.timeline.terminating);
+            let registry = &self.selection.registry;
+            let terminating = &mut self.timeline.terminating;
             if change.kind == Kind::Put {
                 terminating.remove(&change.key);
             }
+
             let place = registry.place(&change.key);
             let has_contents = place.is_some_and(|place| [NAMESPACES, DEFINITIONS].contains(&place.resource));
             let definition = place
@@ -156,41 +166,48 @@ impl Groups {
                 .map(|name| registry.global_key(DEFINITIONS, &name));
             let namespace =
                 place.and_then(|place| place.namespace).map(|name| registry.key(Place::of_namespace(name)));
-            match namespace
+            let deletion_group = namespace
                 .iter()
                 .chain(&definition)
                 .find_map(|key| terminating.get(key.as_bytes()))
                 .or(terminating.get(&change.key))
-                .copied()
-            {
+                .copied();
+
+            match deletion_group {
                 Some(number) => _ = self.join(Some(number), &[change]),
                 None if has_contents && change.kind == Kind::Terminate => _ = self.join(None, &[change]),
-                None => lanes[if change.kind == Kind::Put { PUTS } else { DELETIONS }].push(change),
+                None if change.kind == Kind::Put => series[PUTS].push(change),
+                None => series[DELETIONS].push(change),
             }
         }
-        for (lane, changes) in lanes.into_iter().enumerate().filter(|(_, changes)| !changes.is_empty()) {
-            self.add_to_lane(lane, changes);
+
+        for (index, changes) in series.into_iter().enumerate().filter(|(_, changes)| !changes.is_empty()) {
+            self.add_to_series(index, changes);
         }
         if self.groups.len() > GROUPS_MAX {
             self.keep(GROUPS_MAX / 2);
         }
     }
 
-    fn add_to_lane(&mut self, lane: usize, changes: Vec<Change>) {
+    /// Adds changes of one revision to the open group of a series, or starts a new group with them.
+    fn add_to_series(&mut self, series: usize, changes: Vec<Change>) {
         let Timeline { open, deletions, last_puts, .. } = &mut self.timeline;
         let last_put = changes
             .iter()
             .filter_map(|change| last_puts.get(&change.key))
             .max()
             .map_or(0, |revision| *revision);
-        let (mut number, mut follows, mut revisions) = (None, None, Vec::new());
-        if let Some(group) = open[lane].and_then(|number| self.groups.get_mut(&number))
+
+        let mut number = None;
+        let mut follows = None;
+        let mut revisions = Vec::new();
+        if let Some(group) = open[series].and_then(|number| self.groups.get_mut(&number))
             && group.is_close_to(&changes[0])
         {
             let is_similar = changes.len() < 2 * group.width;
             if is_similar && last_put < group.first.revision {
-                number = open[lane];
-            } else if lane == DELETIONS {
+                number = open[series];
+            } else if series == DELETIONS {
                 follows = Some(group.first.revision);
                 if is_similar {
                     // The deletions since that put belong to the new group.
@@ -202,7 +219,8 @@ impl Groups {
                 }
             }
         }
-        if lane == DELETIONS && number.is_none() {
+
+        if series == DELETIONS && number.is_none() {
             deletions.clear();
         }
         revisions.push(changes);
@@ -211,8 +229,9 @@ impl Groups {
             self.groups.entry(joined).and_modify(|group| group.follows = group.follows.or(follows));
             number = Some(joined);
         }
-        self.timeline.open[lane] = number;
-        if lane == DELETIONS {
+
+        self.timeline.open[series] = number;
+        if series == DELETIONS {
             self.timeline.deletions.append(&mut revisions);
         }
     }
@@ -226,6 +245,7 @@ impl Groups {
             self.count += 1;
             self.count
         });
+
         let new = || Group {
             first: changes[0].clone(),
             last_revision: 0,
@@ -236,14 +256,25 @@ impl Groups {
             width: 0,
         };
         let group = self.groups.entry(number).or_insert_with(new);
+
         group.width = group.width.max(changes.len());
         for Change { revision, time, kind, key, .. } in changes {
-            (group.last_revision, group.last_time) = (*revision, *time);
-            *(if *kind == Kind::Delete { &mut group.deleted } else { &mut group.written }) += 1;
+            group.last_revision = *revision;
+            group.last_time = *time;
             match kind {
-                Kind::Put => drop(last_puts.insert(key.clone(), *revision)),
-                Kind::Terminate => drop(terminating.insert(key.clone(), number)),
-                Kind::Delete => drop((terminating.remove(key), last_puts.remove(key))),
+                Kind::Put => {
+                    group.written += 1;
+                    last_puts.insert(key.clone(), *revision);
+                }
+                Kind::Terminate => {
+                    group.written += 1;
+                    terminating.insert(key.clone(), number);
+                }
+                Kind::Delete => {
+                    group.deleted += 1;
+                    terminating.remove(key);
+                    last_puts.remove(key);
+                }
             }
         }
         number
@@ -259,6 +290,7 @@ impl Groups {
             order.sort_unstable();
             order
         });
+
         let mut kept = BTreeSet::new();
         for Reverse((_, number)) in
             (0..self.groups.len()).flat_map(|at| orders.iter().map(move |order| order[at]))

@@ -18,7 +18,8 @@ use tokio::time::timeout;
 pub use self::groups::{Group, Groups};
 use crate::{Error, Result, SnapshotFile, State};
 
-/// Go etcd loads all later history into memory for each thousand revisions that a watch reads.
+/// How far back the history is read by default. Go etcd loads all later history into memory for each thousand revisions
+/// that a watch reads.
 const RECENT_REVISIONS: i64 = 20_000;
 /// Silence after which a watch asks whether it has received all old events. Early releases of etcd 3.5 confirm this
 /// without checking it, so they need time to send the events first.
@@ -73,10 +74,13 @@ impl Groups {
         client: &Client,
         since: Option<i64>,
     ) -> Result<(RangeInclusive<i64>, bool)> {
-        let ((key, range_end), state) = (self.selection.bounds(), State::of_cluster(client));
-        let (oldest, last) = (state.oldest_revision(&key).await?, state.latest_revision(&key).await?);
+        let (key, range_end) = self.selection.bounds();
+        let state = State::of_cluster(client);
+        let oldest = state.oldest_revision(&key).await?;
+        let last = state.latest_revision(&key).await?;
         // The state before the oldest revision is compacted.
         let first = since.unwrap_or(last - RECENT_REVISIONS).max(oldest + 1);
+
         let request = WatchCreateRequest {
             key,
             range_end,
@@ -115,7 +119,9 @@ pub async fn replay(
     last: i64,
     mut each: impl FnMut(KeyValue, Option<KeyValue>),
 ) -> Result<()> {
-    let (mut reached, mut watcher) = (request.start_revision - 1, client.watch(request.clone()));
+    let mut reached = request.start_revision - 1;
+    let mut watcher = client.watch(request.clone());
+
     while reached < last {
         match next_or_progress(&mut watcher).await? {
             Some(WatchResponse { compact_revision: start_revision @ 1.., .. }) => {
