@@ -6,17 +6,17 @@ use tokio::sync::Mutex;
 use crate::members::{identify, reason};
 use crate::metrics::Metrics;
 
-/// Connections after which an address that has led to one member only counts as that member's.
+/// If this many connections to an address all lead to the same member, the address is not a balancer.
 const PROBES: usize = 8;
 /// Connections within which a balancer is expected to reach each member.
 const ATTEMPTS: usize = 40;
 
-/// Held during repeated attempts. Concurrent ones could each get the same member from a balancer that takes turns.
-static TURN: Mutex<()> = Mutex::const_new(());
+/// Held during repeated attempts. Concurrent attempts could each get the same member from a round-robin balancer.
+static ATTEMPTS_LOCK: Mutex<()> = Mutex::const_new(());
 
 /// Returns whether `endpoint`, at which member `id` has responded, also leads to others.
 pub async fn is_balanced(client: &Client, endpoint: &str, id: u64) -> bool {
-    let _turn = TURN.lock().await;
+    let _guard = ATTEMPTS_LOCK.lock().await;
     for _ in 0..PROBES {
         match identify(&client.for_endpoint(endpoint)).await {
             Ok(other) if other != id => return true,
@@ -29,7 +29,7 @@ pub async fn is_balanced(client: &Client, endpoint: &str, id: u64) -> bool {
 
 /// Returns a client whose connection through the balanced `endpoint` leads to member `id`.
 pub async fn connect(client: &Client, endpoint: &str, id: u64) -> Option<Client> {
-    let _turn = TURN.lock().await;
+    let _guard = ATTEMPTS_LOCK.lock().await;
     for _ in 0..ATTEMPTS {
         let client = client.for_endpoint(endpoint);
         match identify(&client).await {
@@ -43,7 +43,9 @@ pub async fn connect(client: &Client, endpoint: &str, id: u64) -> Option<Client>
 
 /// Gets an HTTP page of member `id`, or with the id 0 of any member. Each request has a connection of its own.
 pub async fn page(client: &Client, id: u64, path: &str) -> Result<http::Response<String>, String> {
-    let (mut turn, mut failures) = (None, 0);
+    let mut guard = None;
+    let mut failures = 0;
+
     for _ in 0..ATTEMPTS {
         match client.http_get(path).await {
             Ok(page) if id == 0 || author(page.body()).is_none_or(|author| author == golang::hex(id)) => {
@@ -56,8 +58,10 @@ pub async fn page(client: &Client, id: u64, path: &str) -> Result<http::Response
             }
             Err(error) => return Err(reason(&error)),
         }
-        if turn.is_none() {
-            turn = Some(TURN.lock().await);
+
+        // Only the attempts after the first wait for the lock.
+        if guard.is_none() {
+            guard = Some(ATTEMPTS_LOCK.lock().await);
         }
     }
     Err(format!("GET {path}: only other members respond there"))

@@ -36,6 +36,7 @@ impl Changes {
         while let Ok(prefix) = self.0.try_recv() {
             *counts.entry(prefix?).or_default() += 1;
         }
+
         let all: u32 = counts.values().sum();
         let mut shares: Vec<(String, f64)> =
             counts.into_iter().map(|(prefix, count)| (prefix, f64::from(count) / f64::from(all))).collect();

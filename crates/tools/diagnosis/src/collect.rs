@@ -47,7 +47,7 @@ pub struct Report {
     pub login_error: Option<String>,
     /// Revision up to which the data is hashed.
     pub hash_revision: i64,
-    /// What members without a leader tell anybody, if they refuse the user. Nobody can log in there.
+    /// What members without a leader report without a login, if they refuse the user. No login works without a leader.
     pub public: Option<Box<Report>>,
     /// The flags that a printed command of `etcdctl` needs, quoted for a shell.
     pub connection: Vec<String>,
@@ -81,8 +81,8 @@ impl Report {
     pub fn has_timeouts(&self) -> bool {
         self.members.iter().any(|member| match &member.responses {
             Ok(responses) => {
-                let read_error = responses.reads.as_ref().and_then(|reads| reads.error.as_deref());
-                responses.is_health_unknown || read_error == Some(members::TIMEOUT)
+                let read_error = responses.reads.as_ref().and_then(|reads| reads.error.as_ref());
+                responses.is_health_unknown || read_error.is_some_and(QueryError::is_timeout)
             }
             Err(error) => error.is_timeout(),
         })
@@ -166,7 +166,7 @@ impl MemberReport {
 
 pub struct MemberResponses {
     pub status: StatusResponse,
-    /// The members that this one lists. Empty if it does not tell.
+    /// The members that this one lists. Empty if it returns no list.
     pub members: Vec<Member>,
     /// `None` if the member was not queried.
     pub hash: Option<Result<HashKvResponse, String>>,
@@ -240,7 +240,7 @@ impl MemberResponses {
 #[derive(Default)]
 pub struct Latency {
     pub took: Vec<Duration>,
-    pub error: Option<String>,
+    pub error: Option<QueryError>,
 }
 
 impl Latency {
@@ -375,6 +375,7 @@ async fn hash(report: &mut Report, targets: &[Target], timeout: Duration) {
     let revisions = voters.map(|responses| responses.status.header.unwrap_or_default().revision);
     let revision = revisions.min().unwrap_or(0);
     report.hash_revision = revision;
+
     for attempt in 1..=HASH_ATTEMPTS {
         let hashes = targets.iter().zip(&report.members).map(|(target, member)| async move {
             let is_learner = member.responses.as_ref().map_or(true, |responses| responses.status.is_learner);
@@ -383,6 +384,7 @@ async fn hash(report: &mut Report, targets: &[Target], timeout: Duration) {
             Some(client.hash_kv(HashKvRequest { revision }).await.map_err(|error| reason(&error)))
         });
         let hashes = join_all(hashes).await;
+
         let mut compacted: Vec<i64> =
             hashes.iter().flatten().flatten().map(|hash| hash.compact_revision).collect();
         compacted.dedup();
@@ -391,6 +393,7 @@ async fn hash(report: &mut Report, targets: &[Target], timeout: Duration) {
                 responses.hash = hash;
             }
         }
+
         if compacted.len() <= 1 || attempt == HASH_ATTEMPTS {
             return;
         }

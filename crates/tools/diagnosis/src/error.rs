@@ -3,6 +3,10 @@ use std::fmt;
 
 use client::ErrorKind;
 
+/// The prefixes of Go's errors about certificates and handshakes, which the client reproduces.
+const GO_TLS_PREFIXES: [&str; 2] = ["x509", "tls:"];
+
+/// A failed query, with its kind beside the text for the operator.
 #[derive(Clone, Debug)]
 pub struct QueryError {
     pub kind: ErrorKind,
@@ -18,6 +22,12 @@ impl QueryError {
 
     pub(crate) fn is_timeout(&self) -> bool {
         self.kind == ErrorKind::Timeout
+    }
+
+    /// Returns whether a certificate or the TLS handshake was refused. [`ErrorKind::Tls`] cannot decide this, because it
+    /// includes a port without HTTP/2, and the client has no finer kind.
+    pub(crate) fn is_handshake_refused(&self) -> bool {
+        GO_TLS_PREFIXES.iter().any(|prefix| self.text.contains(*prefix))
     }
 
     /// Returns whether other credentials are needed.

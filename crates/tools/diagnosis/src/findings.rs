@@ -30,6 +30,7 @@ mod v2_api;
 mod waits;
 mod watchers;
 
+use self::Severity::{Critical, Note, Warning};
 pub use self::backup::BACKUP_LAG_MAX_S;
 pub use self::damage::{DAMAGED, DISPUTED, compact_revisions};
 pub use self::faults::link_faults;
@@ -62,8 +63,6 @@ pub struct Finding {
     pub problem: String,
     pub advice: String,
 }
-
-use Severity::{Critical, Note, Warning};
 
 /// Returns all problems, most severe first.
 pub fn find(report: &Report) -> Vec<Finding> {
@@ -117,6 +116,7 @@ pub fn find(report: &Report) -> Vec<Finding> {
         gaps::member_list_error,
         gaps::not_checked,
     ];
+
     let mut found: Vec<Finding> = RULES.iter().flat_map(|rule| rule(report)).collect();
     found.sort_by_key(|finding| finding.severity);
     found
@@ -150,10 +150,9 @@ fn is_explained(report: &Report, member: &MemberReport) -> bool {
 /// Returns the number of voting members that respond to this machine or to their peers, and the size of a quorum.
 fn quorum(report: &Report) -> (usize, usize) {
     let voters = || report.members.iter().filter(|member| !member.member.is_learner);
-    (
-        voters().filter(|member| member.responses.is_ok() || report.is_connected(member)).count(),
-        voters().count() / 2 + 1,
-    )
+    let available = voters().filter(|member| member.responses.is_ok() || report.is_connected(member)).count();
+    let needed = voters().count() / 2 + 1;
+    (available, needed)
 }
 
 /// Returns the quantile [`QUANTILE`] of a histogram if it is above `max_s`.

@@ -23,6 +23,7 @@ pub fn methods(before: &Metrics, now: &Metrics, interval_s: f64) -> Vec<Method> 
     const RECEIVED: &str = "grpc_server_msg_received_total";
     let earlier = before.by_label(RECEIVED, "grpc_method");
     let mut methods = Vec::new();
+
     for (name, count) in now.by_label(RECEIVED, "grpc_method") {
         let count_before = earlier.iter().find(|(known, _)| *known == name).map_or(0.0, |(_, count)| *count);
         // A counter below its earlier value started again from zero.
@@ -30,6 +31,7 @@ pub fn methods(before: &Metrics, now: &Metrics, interval_s: f64) -> Vec<Method> 
         if new == 0.0 {
             continue;
         }
+
         let own = [name];
         let types =
             LATENCY_NAMES.iter().find(|(method, _)| *method == name).map_or(&own[..], |(_, types)| types);

@@ -12,10 +12,10 @@ use crate::error::QueryError;
 use crate::metrics::Metrics;
 use crate::{balancer, deadline};
 
-/// Time after which a command with a deadline goes on beside the members that have not answered yet.
+/// Time after which a command with a deadline stops waiting for the members that have not answered yet.
 pub(crate) const PATIENCE: Duration = Duration::from_millis(500);
-/// The [`reason`] of a call without an answer.
-pub(crate) const TIMEOUT: &str = "timeout";
+/// The error with which a member refuses a request without a login.
+pub(crate) const USER_NAME_EMPTY: &str = "etcdserver: user name is empty";
 const OPEN_ATTEMPTS: usize = 3;
 
 /// A member and how to reach it.
@@ -43,10 +43,10 @@ pub fn is_unavailable(error: &Error) -> bool {
 /// Returns the text of an error without the prefixes of gRPC.
 pub fn reason(error: &Error) -> String {
     if matches!(error, Error::Deadline) {
-        return TIMEOUT.to_owned();
+        return "timeout".to_owned();
     }
     let text = error.to_string();
-    if text == "etcdserver: user name is empty" {
+    if text == USER_NAME_EMPTY {
         return format!("{text}; set --user");
     }
     let text = text.split_once(" desc = ").map_or(text.as_str(), |(_, text)| text);
@@ -125,7 +125,9 @@ pub(crate) async fn find_again(client: &Client, known: &[Target]) -> (Vec<Target
     // A member that has answered at a balancer's address may not do so on the next connection.
     let balancers = targets.iter().map(|target| &target.balancers).find(|found| !found.is_empty());
     let balancers = balancers.cloned().unwrap_or_default();
-    targets.iter_mut().for_each(|target| target.balancers.clone_from(&balancers));
+    for target in &mut targets {
+        target.balancers.clone_from(&balancers);
+    }
     (targets, list_error)
 }
 
@@ -177,10 +179,13 @@ pub(crate) async fn search(client: &Client, known: &[Target]) -> (Vec<Pending<Ta
     }
 }
 
-/// Waits for all endpoints. With a deadline, one list suffices after a while.
+/// Waits for the answers of all endpoints. With a deadline, a single member list suffices once a part of the time has passed.
 async fn wait_for_lists(client: &Client, given: &[Given]) {
     let all = join_all(given.iter().map(|given| given.answer.clone()));
-    let Some(time_left) = deadline::time_left(client) else { return drop(all.await) };
+    let Some(time_left) = deadline::time_left(client) else {
+        all.await;
+        return;
+    };
 
     let lists = given.iter().map(|given| given.answer.clone().map(|answer| answer.ok()?.members.ok()));
     let first_list = select_ok(lists.map(|list| list.map(|list| list.ok_or(()))));
@@ -265,6 +270,7 @@ async fn introduce(client: Client) -> Result<Answer, QueryError> {
     let list = list.map(|list| list.map(|list| list.members).map_err(|error| reason(&error))).shared();
     let status = tokio::select! {
         status = first_status(&client) => status?,
+        // This branch never completes. It only drives the request for the list while the status is awaited.
         never = list.clone().then(|_| std::future::pending()) => never,
     };
 
@@ -301,8 +307,10 @@ async fn reach(client: Client, member: Member, given: Vec<Given>, balancers: Pen
     let at_advertised = unreached.clone().connected(&client).boxed().shared();
     let at_balancer = async {
         // This takes many connections, so it waits until the member's own URLs fail or seem to hang.
-        if let Ok(target) = tokio::time::timeout(PATIENCE, at_advertised.clone()).await {
-            target.client.err().ok_or(())?;
+        if let Ok(target) = tokio::time::timeout(PATIENCE, at_advertised.clone()).await
+            && target.client.is_ok()
+        {
+            return Err(());
         }
         let mut target = Target { balancers: balancers.await, ..unreached.clone() };
         target.connect_through_balancer(&client).await;
@@ -409,7 +417,8 @@ pub(crate) async fn identify(client: &Client) -> Result<u64, QueryError> {
     Ok(first_status(client).await?.header.unwrap_or_default().member_id)
 }
 
-/// The check runs beside the call, which would retry a refused connection until its timeout, and hide the cause.
+/// Returns the status. The connection is checked beside the call, which would retry a refused connection until its timeout,
+/// and hide the cause.
 async fn first_status(client: &Client) -> Result<StatusResponse, QueryError> {
     let ((), status) = tokio::try_join!(biased; client.check_connection(), client.status(StatusRequest {}))?;
     Ok(status)
@@ -419,17 +428,19 @@ async fn first_status(client: &Client) -> Result<StatusResponse, QueryError> {
 pub async fn metrics(client: &Client, targets: &[Target], urls: &[String]) -> Vec<Result<String, String>> {
     let fetch = |client: Client, id: u64| async move {
         let response = balancer::page(&client, id, "/metrics").await?;
-        match response.status().is_success() {
-            true => Ok(response.into_body()),
-            false => Err(format!("GET /metrics: {}", response.status())),
+        if !response.status().is_success() {
+            return Err(format!("GET /metrics: {}", response.status()));
         }
+        Ok::<String, String>(response.into_body())
     };
+
     if urls.is_empty() {
         let pages = targets.iter().map(|target| async move {
             fetch(target.client.clone().map_err(|error| error.text)?, target.member.id).await
         });
         return join_all(pages).await;
     }
+
     let pages = join_all(urls.iter().map(|url| fetch(client.for_endpoint(url), 0))).await;
     let page_of = |target: &Target| {
         let is_own = |page: &&String| balancer::author(page) == Some(golang::hex(target.member.id));
@@ -437,9 +448,10 @@ pub async fn metrics(client: &Client, targets: &[Target], urls: &[String]) -> Ve
         own.ok_or_else(|| {
             let errors: Vec<&str> =
                 pages.iter().filter_map(|page| page.as_ref().err().map(String::as_str)).collect();
-            match errors.is_empty() {
-                true => "no page of --metrics-url belongs to this member".to_owned(),
-                false => format!("no page of --metrics-url belongs to this member: {}", errors.join("; ")),
+            if errors.is_empty() {
+                "no page of --metrics-url belongs to this member".to_owned()
+            } else {
+                format!("no page of --metrics-url belongs to this member: {}", errors.join("; "))
             }
         })
     };

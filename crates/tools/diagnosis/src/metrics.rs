@@ -129,13 +129,18 @@ impl Histogram {
     /// observations.
     pub fn quantile(&self, quantile: f64) -> Option<f64> {
         let rank = quantile * self.count();
-        let mut below = (0.0, 0.0);
+        let mut lower_bound = 0.0_f64;
+        let mut lower_count = 0.0_f64;
         for &(bound, count) in self.0.iter().filter(|_| rank > 0.0) {
             if count >= rank {
-                let share = (rank - below.1) / (count - below.1);
-                return Some(if bound.is_finite() { below.0 + (bound - below.0) * share } else { below.0 });
+                if !bound.is_finite() {
+                    return Some(lower_bound);
+                }
+                let share = (rank - lower_count) / (count - lower_count);
+                return Some(lower_bound + (bound - lower_bound) * share);
             }
-            below = (bound, count);
+            lower_bound = bound;
+            lower_count = count;
         }
         None
     }

@@ -3,6 +3,10 @@
 //! For a user who was created without a password, etcd accepts the change and stores nothing. Only a login shows that.
 use client::Client;
 
+// Parts of the errors with which a member refuses a login. They are protocol, and have no code of their own.
+const NO_PASSWORD_USER: &str = "no password user";
+const AUTH_NOT_ENABLED: &str = "authentication is not enabled";
+
 /// What a login with a new password has shown.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum NewPassword {
@@ -20,8 +24,8 @@ pub enum NewPassword {
 pub async fn try_new(client: &Client, name: &str, password: &str) -> NewPassword {
     match client.log_in(name, password).await.map_err(|error| error.to_string()) {
         Ok(_) => NewPassword::Stored,
-        Err(error) if error.contains("no password user") => NewPassword::Dropped,
-        Err(error) if error.contains("authentication is not enabled") => NewPassword::Untried,
+        Err(error) if error.contains(NO_PASSWORD_USER) => NewPassword::Dropped,
+        Err(error) if error.contains(AUTH_NOT_ENABLED) => NewPassword::Untried,
         Err(_) => NewPassword::Unknown,
     }
 }

@@ -20,13 +20,13 @@ const PROBES: usize = 10;
 const PROBING_TIME_MAX: Duration = Duration::from_millis(400);
 /// Metric of Balsa: seconds until the first certificate in a file expires.
 const CERTIFICATE_EXPIRY: &str = "etcd_tls_certificate_expiry_seconds";
-/// A member whose WAL sync takes so long cannot acknowledge writes in time.
+/// A member whose WAL sync takes longer than this cannot acknowledge writes in time.
 const WAL_STALL_MS: f64 = 1000.0;
 const SYNC_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The share of a member's time that the list of its connections may take.
 const CONNECTIONS_SHARE: f64 = 0.4;
 
-/// `cluster` is the client for the URLs of `--metrics-url`.
+/// Queries one member. `cluster` is the client for the URLs of `--metrics-url`.
 pub async fn member(
     cluster: &Client,
     target: &Target,
@@ -48,6 +48,7 @@ pub async fn member(
         let (list, reads) = tokio::join!(list, probe(client, || read(client)));
         (list.unwrap_or_default().members, Some(reads))
     };
+
     let measured = async {
         let page =
             members::metrics(cluster, std::slice::from_ref(target), &options.metrics_urls).await.remove(0);
@@ -55,6 +56,7 @@ pub async fn member(
         let certificates = certificates(client, metrics.as_ref().ok()).await;
         (page, metrics, certificates)
     };
+
     let written = async {
         let probes_writes = options.probes_writes && !status.is_learner;
         let writes = if probes_writes { Some(probe_writes(client).await) } else { None };
@@ -70,6 +72,7 @@ pub async fn member(
         }
         (writes, details, sync)
     };
+
     // The load is requested first, so that it does not include the probes.
     let (load, (members, reads), measured, (mut pages, clock_ahead_s), (writes, details, sync)) =
         tokio::join!(biased; top::report(client), as_voter, measured, pages(client, id), written);
@@ -141,7 +144,9 @@ async fn prove_sync(client: &Client, details: &mut Value) -> Result<(), String> 
     loop {
         *details = details_over_grpc(client).await.ok().flatten().ok_or_else(late)?;
         let health::Page { raft, syncs, .. } = health::Page::deserialize(&*details).unwrap_or_default();
-        let is_synced = raft.synced_index >= Some(*due_index.get_or_insert(raft.applied_index));
+        // The first page shows the index of the new entry, or a later one.
+        let due = *due_index.get_or_insert(raft.applied_index);
+        let is_synced = raft.synced_index >= Some(due);
 
         // A disk that stalls now and then must not pass by luck.
         if syncs.wal.running_ms > Some(WAL_STALL_MS) || syncs.wal.max_of_10_s_ms > Some(WAL_STALL_MS) {
@@ -186,15 +191,20 @@ async fn probe<F: Future<Output = Result<(), Error>>>(client: &Client, request: 
         let used = first_start.elapsed();
         deadline::time_left(client).is_none_or(|left| used < PROBING_TIME_MAX.min(left / 4))
     };
+
     let mut latency = Latency::default();
-    while latency.error.is_none() && (latency.took.is_empty() || latency.took.len() < PROBES && has_time()) {
+    loop {
         let start = Instant::now();
-        match request().await {
-            Ok(()) => latency.took.push(start.elapsed()),
-            Err(error) => latency.error = Some(reason(&error)),
+        if let Err(error) = request().await {
+            latency.error = Some(QueryError::from(error));
+            return latency;
+        }
+        latency.took.push(start.elapsed());
+
+        if latency.took.len() == PROBES || !has_time() {
+            return latency;
         }
     }
-    latency
 }
 
 /// Balsa reports all its certificate files. Of Go etcd, only the certificates that it presents to clients are known.
@@ -220,7 +230,7 @@ pub async fn read(client: &Client) -> Result<(), Error> {
         // These errors also prove that a quorum has responded.
         Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(()),
         // Other errors of the kind `Unauthenticated` can come from the login, before any read.
-        Err(Error::Server(status)) if status.message() == "etcdserver: user name is empty" => Ok(()),
+        Err(Error::Server(status)) if status.message() == members::USER_NAME_EMPTY => Ok(()),
         result => result.map(drop),
     }
 }

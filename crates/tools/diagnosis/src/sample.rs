@@ -52,6 +52,7 @@ impl SlowRequest {
         let parse = |request: &Value| {
             let text = |name: &str| request[name].as_str();
             Some(SlowRequest {
+                // These are the hours, minutes and seconds of a time in RFC 3339.
                 time: text("time")?.get(11..19)?.to_owned(),
                 method: text("method")?.rsplit('/').next()?.to_owned(),
                 seconds: request["seconds"].as_f64()?,
@@ -91,6 +92,7 @@ impl Sampler {
     pub async fn sample(&mut self) -> Sample {
         self.update_watch();
         self.update_targets().await;
+
         // Taken before the requests, because one member may respond much later than the others.
         let time = Instant::now();
         let pages = members::metrics(&self.client, &self.targets, &self.metrics_urls).await;
@@ -106,12 +108,14 @@ impl Sampler {
             Some(SlowRequest::parse(page.body()))
         });
         let (statuses, slow_requests) = tokio::join!(join_all(statuses), join_all(variables));
+
         for (target, status) in self.targets.iter_mut().zip(&statuses) {
             if let Err(error) = status {
                 // Connect again for the next sample.
                 target.client = Err(error.clone());
             }
         }
+
         let responses = statuses.into_iter().zip(slow_requests).zip(pages);
         let members = self.targets.iter().zip(responses).map(|(target, ((status, slow_requests), page))| {
             MemberSample {
@@ -152,14 +156,17 @@ impl Sampler {
         let is_same = listed.is_some_and(|list| {
             list.members.len() == self.targets.len() && list.members.iter().all(is_known)
         });
+
         if !is_same {
             let (found, error) = members::find_again(&self.client, &self.targets).await;
             // Members that were listed once keep their names while the whole cluster is down.
             if error.is_none() || self.list_error.is_some() || self.targets.is_empty() {
-                (self.targets, self.list_error) = (found, error);
+                self.targets = found;
+                self.list_error = error;
                 return;
             }
         }
+
         let disconnected = self.targets.iter_mut().filter(|target| target.client.is_err());
         join_all(disconnected.map(|target| target.connect(&self.client))).await;
     }

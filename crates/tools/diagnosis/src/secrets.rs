@@ -20,6 +20,7 @@ pub fn remove(page: &str) -> String {
             is_secret = next_is_secret;
         }
     }
+
     if let Some(Value::Object(config)) = variables.get_mut("config") {
         for (name, value) in config.iter_mut().filter(|(_, value)| *value != "") {
             let (_, is_secret) = without_secret(&format!("--{name}"));

@@ -68,7 +68,7 @@ impl Survey {
 
     /// Returns whether a split or a wait is the reason why no member of the cluster responds at `address`.
     pub fn explains(&self, address: &str) -> bool {
-        self.has_wait_at(address) || self.is_split() && self.has_view_at(address)
+        self.has_wait_at(address) || (self.is_split() && self.has_view_at(address))
     }
 
     /// Adds a view to its cluster. A member that was found under two addresses stays one.
@@ -151,7 +151,7 @@ pub(crate) async fn run(client: &Client, report: &Report, metrics_urls: &[String
 
     let is_unused = |endpoint: &&String| report.members.iter().all(|member| member.endpoint != **endpoint);
     let unused = Vec::from_iter(client.endpoints().iter().filter(is_unused));
-    // This kind of error includes that another member responds at the endpoint.
+    // `ErrorKind::Other` includes the case that another member responds at the endpoint.
     let is_taken = |member: &&&MemberReport| {
         !member.endpoint.is_empty()
             && member.responses.as_ref().is_err_and(|error| error.kind == ErrorKind::Other)

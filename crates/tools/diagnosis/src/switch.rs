@@ -11,6 +11,8 @@ use crate::error::QueryError;
 
 /// Reading a role takes an entry of the log.
 const ROLES_MAX: usize = 50;
+/// Go's sort keeps the order of equal items only in a list of up to this length.
+const GO_STABLE_SORT_LEN_MAX: usize = 12;
 
 #[derive(Default)]
 pub struct Compatibility {
@@ -97,7 +99,8 @@ async fn unstable_roles(client: &Client) -> Result<Vec<String>, client::Error> {
 
 /// Go sorts the permissions by their first key, and keeps the order of equal ones only in a short list.
 fn has_unstable_order(permissions: &[Permission]) -> bool {
-    permissions.len() > 12 && permissions.windows(2).any(|pair| pair[0].key == pair[1].key)
+    permissions.len() > GO_STABLE_SORT_LEN_MAX
+        && permissions.windows(2).any(|pair| pair[0].key == pair[1].key)
 }
 
 async fn query_member(client: &Client, member: &MemberReport) -> Option<MemberRelease> {

@@ -17,6 +17,7 @@ pub(super) fn find(report: &Report) -> Vec<Finding> {
     let statuses = responding(report).map(|(_, responses)| &responses.status);
     let name_of = |id| Some(report.members.iter().find(|member| member.member.id == id)?.name.clone());
     let disarm = || offer(report, [Remedy::DisarmAlarm]);
+
     let raised = members::alarms(statuses, name_of).into_iter().map(|(alarm, names)| {
         let (effect, advice) = match AlarmType::try_from(alarm) {
             Ok(AlarmType::Corrupt) if is_repair_confirmed(report) => (
@@ -45,6 +46,7 @@ pub(super) fn find(report: &Report) -> Vec<Finding> {
             Ok(AlarmType::Nospace) => (FULL, space::advice_for_database(report)),
             _ => ("see the log of the member", format!("Resolve its cause first. {}", disarm())),
         };
+
         let names = Vec::from_iter(names).join(", ");
         finding(Critical, format!("Alarm {} of {names}: {effect}.", alarm_name(alarm)), advice)
     });
@@ -67,6 +69,7 @@ fn has_repaired(responses: &MemberResponses) -> bool {
 fn have_equal_data(report: &Report) -> bool {
     let mut states = BTreeSet::new();
     let has_go_member = responding(report).any(|(_, responses)| responses.details.is_null());
+
     for member in &report.members {
         let Ok(responses) = &member.responses else { return false };
         // A Balsa member also compares leases and users, which the hash leaves out. It cannot do that with Go members.
@@ -75,6 +78,7 @@ fn have_equal_data(report: &Report) -> bool {
             DataState::Unknown if has_go_member && !has_repaired(responses) => {}
             _ => return false,
         }
+
         if !responses.status.is_learner {
             let Some(Ok(hash)) = &responses.hash else { return false };
             let revision = responses.status.header.unwrap_or_default().revision;

@@ -38,7 +38,7 @@ fn cause(backup: &Value) -> String {
         .map_or(String::new(), |cause| format!(": {cause}"))
 }
 
-/// One member that uploads is enough.
+/// Returns a finding if a member has stopped its uploads, and no other member uploads instead.
 fn stopped_uploads(report: &Report) -> Option<Finding> {
     let backups = || responding(report).map(|(member, responses)| (member, &responses.details["backup"]));
     if backups().any(|(_, backup)| backup["is_shipping"] == true && backup["has_stopped"] != true) {

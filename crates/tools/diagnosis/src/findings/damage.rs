@@ -6,12 +6,18 @@ use super::speed::lag_known_to_leader;
 use super::{Critical, Finding, Note, faults, finding, list_matching_members, outage, quorum, responding};
 use crate::collect::{MemberReport, MemberResponses, Report};
 
-/// Error in the status of a member of Balsa that knows its data to be wrong.
+// The following texts arrive from Balsa members over the wire, so they are protocol.
+/// Error in the status of a Balsa member that knows its data to be wrong.
 pub const DAMAGED: &str = "data is damaged";
+/// Part of [`DAMAGED`], and of each error with which a member refuses to read damaged data.
+const DAMAGE_MARKER: &str = "damaged";
 /// Part of an error that names a key, if the user may read it.
 const DAMAGED_VALUE: &str = "damaged value of the key ";
-/// Error in the status of a member of Balsa that differs from another, while either may be right.
+/// Begins the further advice that older members append to the description of a damaged value.
+const RECOVERY_ADVICE: &str = ". To recover";
+/// Error in the status of a Balsa member that differs from another, while either may be right.
 pub const DISPUTED: &str = "data is disputed";
+
 pub(super) const LAST_REPAIR: &str = "balsa_data_last_repair_timestamp_seconds";
 
 fn has_metric(responses: &MemberResponses, name: &str) -> bool {
@@ -24,7 +30,8 @@ fn errors(responses: &MemberResponses) -> impl Iterator<Item = &String> {
 }
 
 pub(super) fn is_damaged(responses: &MemberResponses) -> bool {
-    errors(responses).any(|error| error.contains("damaged")) || has_metric(responses, "balsa_data_damaged")
+    errors(responses).any(|error| error.contains(DAMAGE_MARKER))
+        || has_metric(responses, "balsa_data_damaged")
 }
 
 pub(super) fn is_disputed(responses: &MemberResponses) -> bool {
@@ -43,8 +50,7 @@ pub(super) fn is_stranded(report: &Report, member: &MemberReport) -> bool {
 /// Returns the damaged values that a member names, each with the way to remove it.
 fn damaged_values(responses: &MemberResponses) -> BTreeMap<&str, &str> {
     let described = errors(responses).filter_map(|error| Some(&error[error.find(DAMAGED_VALUE)?..]));
-    // Older members put further advice after it.
-    described.filter_map(|text| text.split(". To recover").next()?.rsplit_once(": ")).collect()
+    described.filter_map(|text| text.split(RECOVERY_ADVICE).next()?.rsplit_once(": ")).collect()
 }
 
 /// Reports what members of Balsa have found out about their own data.
@@ -69,11 +75,13 @@ pub(super) fn verdicts(report: &Report) -> Vec<Finding> {
 }
 
 fn describe_damage(report: &Report, member: &MemberReport, responses: &MemberResponses) -> Vec<Finding> {
-    let (name, id) = (&member.name, member.member.id);
+    let name = &member.name;
+    let id = member.member.id;
     let advise = |last_resort: Remedy| {
         let remedies = [Remedy::Repair(id), Remedy::Replace(id), Remedy::RemoveDamaged(id), last_resort];
         offer(report, remedies)
     };
+
     let values = damaged_values(responses);
     if values.is_empty() {
         let problem = format!("{name} has found that its data is damaged, and may have served wrong data.");
@@ -81,6 +89,7 @@ fn describe_damage(report: &Report, member: &MemberReport, responses: &MemberRes
             + " Afterwards, restart clients that cache data.";
         return vec![finding(Critical, problem, advice)];
     }
+
     let describe = |(value, how): (&str, &str)| {
         finding(Critical, format!("{name} has a {value}."), advise(Remedy::GiveUpValue(how.to_owned())))
     };
@@ -112,6 +121,7 @@ pub(super) fn hashes(report: &Report) -> Vec<Finding> {
             groups.entry(hash.compact_revision).or_default().entry(hash.hash).or_default().push(member);
         }
     }
+
     let different = groups.into_values().filter(|hashes| hashes.len() > 1).map(|hashes| {
         let sides = Vec::from_iter(hashes.iter().map(|(hash, members)| {
             let names = Vec::from_iter(members.iter().map(|member| member.name.as_str()));
@@ -129,7 +139,9 @@ fn advice_for_difference(report: &Report, sides: &[Vec<&MemberReport>]) -> Strin
     let has_majority = sides.iter().any(|side| side.len() >= majority);
     let has_verdict =
         responding(report).any(|(_, responses)| is_damaged(responses) || is_disputed(responses));
-    match sides.iter().find(|side| side.len() < majority).filter(|_| has_majority) {
+
+    let minority = sides.iter().find(|side| side.len() < majority).filter(|_| has_majority);
+    match minority {
         None => "No majority has the same data, so remove no member yet. Run `etcdctl endpoint hashkv --cluster --explain`.".into(),
         Some(_) if has_verdict => {
             "The majority may share one damaged copy, so do not go by it. Follow the advice for the damaged or disputed members."
@@ -165,6 +177,7 @@ pub(super) fn missing_checksums(report: &Report) -> Vec<Finding> {
     let problem = list_matching_members(report, uncovered).map(|list| {
         format!("A part of the database has no checksums, so damaged values there could be served: {list}.")
     });
+
     let advice = format!(
         "Go etcd writes no checksums. With --auto-defrag, a member writes them once its disk and its quota have room for a quarter \
          more. A defragmentation by hand does so below about 80 % of the quota. {}",

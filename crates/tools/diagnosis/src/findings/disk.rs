@@ -16,8 +16,11 @@ const STALL_S: f64 = 0.256;
 /// Limit of the mean duration of the last minute's syncs, and the number of syncs from which it applies.
 const RECENT_MEAN_MAX_S: f64 = 0.050;
 const RECENT_SYNCS_MIN: u32 = 10;
-/// Fewer slow syncs in a minute say nothing about the disk, whatever their share is.
+/// Fewer slow syncs in a minute allow no conclusion about the disk, whatever their share is.
 const SLOW_SYNCS_MIN: u32 = 8;
+/// The limits for the database are this many times those for the log. A commit of the database may write much, and
+/// requests do not wait for it.
+const DATABASE_LIMIT_FACTOR: f64 = 4.0;
 const COMMITS: &str = "etcd_disk_backend_commit_duration_seconds";
 pub(super) const WAL_SYNCS: &str = "etcd_disk_wal_fsync_duration_seconds";
 const DISK_ADVICE: &str = "Use a fast SSD that etcd does not share with other programs. Slow disks delay writes and can \
@@ -33,6 +36,7 @@ pub(super) fn slow_syncs(report: &Report) -> Vec<Finding> {
         let recent = responses.health().syncs.database.last_minute;
         above_limit(responses, COMMITS, COMMIT_MAX_S, &recent, recent.above_25_ms)
     });
+
     let parts = [
         syncs.map(|list| format!("Too many syncs of the log take longer than 10 ms: {list}.")),
         commits.map(|list| format!("Too many of the database's commits take longer than 25 ms: {list}.")),
@@ -44,7 +48,8 @@ pub(super) fn slow_syncs(report: &Report) -> Vec<Finding> {
     vec![finding(Warning, format!("The disk is slow. {}", slow.join(" ")), DISK_ADVICE)]
 }
 
-/// `slow` is the number of recent syncs above `max_s`. Older releases report only their mean.
+/// Describes the syncs that exceed `max_s`, unless [`recent_syncs`] reports them. `slow` is the number of recent syncs above
+/// `max_s`. Older releases report only their mean.
 fn above_limit(
     responses: &MemberResponses,
     histogram: &str,
@@ -58,6 +63,7 @@ fn above_limit(
     if slow_recent_syncs(responses).is_some() {
         return None;
     }
+
     let is_mean_slow = recent.mean_ms.is_some_and(|ms| ms / 1000.0 > max_s);
     let Some(slow) = slow else {
         let mean = recent.mean_ms.filter(|_| is_mean_slow && recent.count >= SLOW_SYNCS_MIN)?;
@@ -80,8 +86,9 @@ pub(super) fn recent_syncs(report: &Report) -> Vec<Finding> {
 fn slow_recent_syncs(responses: &MemberResponses) -> Option<String> {
     let Syncs { wal, database } = responses.health().syncs;
     let above = |ms: Option<f64>, max_s: f64| ms.map(|ms| ms / 1000.0).filter(|s| *s > max_s).map(seconds);
-    // A commit of the database may write much, and requests do not wait for it.
-    [(wal, "log", 1.0), (database, "database", 4.0)].into_iter().find_map(|(syncs, file, factor)| {
+
+    let files = [(wal, "log", 1.0), (database, "database", DATABASE_LIMIT_FACTOR)];
+    files.into_iter().find_map(|(syncs, file, factor)| {
         let recent = &syncs.last_minute;
         if let Some(took) = above(syncs.running_ms, STALL_S * factor) {
             return Some(format!("{file}: unfinished after {took}"));
@@ -98,7 +105,8 @@ fn slow_recent_syncs(responses: &MemberResponses) -> Option<String> {
 pub(super) fn rare_stalls(report: &Report) -> Vec<Finding> {
     let stalls = |responses: &MemberResponses| {
         let syncs = responses.metrics.as_ref().ok()?.histogram(WAL_SYNCS);
-        let (slow, all) = (syncs.count_above(STALL_S), syncs.count());
+        let slow = syncs.count_above(STALL_S);
+        let all = syncs.count();
         let is_reported =
             !responses.details.is_null() || quantile_above(responses, WAL_SYNCS, SYNC_MAX_S).is_some();
         (slow > 0.0 && all >= OBSERVATIONS_MIN && !is_reported).then(|| format!("{slow} of {all}"))

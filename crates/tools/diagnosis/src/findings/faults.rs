@@ -5,7 +5,7 @@ use super::restarts::has_seen_restart;
 use super::{Critical, Finding, Warning, finding, handshakes, responding};
 use crate::collect::{MemberReport, MemberResponses, Report};
 
-/// A member's own advice begins with the case of different clusters, which this report has ruled out.
+/// Replaces the member's own advice, which begins with the case of different clusters. This report has ruled that out.
 const CUT_ADVICE: &str = "Both members run, so check the network and the firewalls between their peer URLs.";
 
 fn faults(responses: &MemberResponses) -> impl Iterator<Item = Fault> {
@@ -67,11 +67,14 @@ pub fn link_faults(report: &Report, member: &MemberReport, peer: &MemberReport) 
 
 /// Returns `None` if another finding explains the fault.
 fn describe(report: &Report, member: &MemberReport, fault: &Fault) -> Option<Finding> {
-    let (name, text, is_sick) = (&member.name, &fault.problem, fault.is_sick);
+    let name = &member.name;
+    let text = &fault.problem;
+    let is_sick = fault.is_sick;
     let peer = report.members.iter().find(|peer| fault.peer_id == Some(golang::hex(peer.member.id)));
     let link = |peer: &MemberReport| {
         format!("The link between {} and {}", name.min(&peer.name), name.max(&peer.name))
     };
+
     let problem = match (fault.cause.as_str(), peer) {
         ("no_quorum", _) if member.responses.as_ref().ok()?.status.leader == 0 => return None,
         ("no_room", _) => {

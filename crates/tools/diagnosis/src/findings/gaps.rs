@@ -19,6 +19,7 @@ pub(super) fn not_checked(report: &Report) -> Vec<Finding> {
         let problem = format!("The password of --user could not be checked, so less was looked at: {error}.");
         finding(Note, problem, "This works again when the cluster has a leader.")
     });
+
     let metrics =
         list_matching_members(report, |responses| responses.metrics.as_ref().err().cloned()).map(|list| {
             let problem = format!(
@@ -28,6 +29,7 @@ pub(super) fn not_checked(report: &Report) -> Vec<Finding> {
                           --metrics-url.";
             finding(Note, problem, advice)
         });
+
     let silent =
         list_matching_members(report, |responses| responses.is_health_unknown.then(|| "no answer".into()));
     let health = silent.map(|list| {
@@ -36,6 +38,7 @@ pub(super) fn not_checked(report: &Report) -> Vec<Finding> {
         );
         finding(Note, problem, "If the members are distant or busy, set a longer --command-timeout.")
     });
+
     let hash = |responses: &MemberResponses| {
         responses.hash.as_ref()?.as_ref().err().cloned().filter(|_| !damage::is_damaged(responses))
     };
@@ -43,10 +46,12 @@ pub(super) fn not_checked(report: &Report) -> Vec<Finding> {
         let advice = "With authentication, the user needs the role root. If the time was too short, set --command-timeout.";
         finding(Note, format!("The data was not compared: {list}."), advice)
     });
+
     let compacted = (compact_revisions(report).len() > 1).then(|| {
         let advice = "Run the command again. Members that were restarted since the last compaction cannot be compared until \
                       the next one.";
         finding(Note, "The data was not compared: members have compacted different revisions.", advice)
     });
+
     login.into_iter().chain(metrics).chain(health).chain(hashes).chain(compacted).collect()
 }

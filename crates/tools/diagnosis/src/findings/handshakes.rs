@@ -24,6 +24,7 @@ pub(super) fn clients(report: &Report) -> Vec<Finding> {
         let list = list_matching_members(report, |responses| {
             lasting(responses.health().failed_handshakes.clients, reason, CLIENT_RETRY_S)
         })?;
+
         let remedy = match reason {
             Reason::Refused => {
                 "If they use a name that the certificate lists, give them the current CA file. Restart kube-apiserver, which \
@@ -35,6 +36,7 @@ pub(super) fn clients(report: &Report) -> Vec<Finding> {
             Reason::NotTls => "Give them endpoints with https.",
             Reason::InvalidCertificate | Reason::Other => "Correct or stop them.",
         };
+
         let why = reason.describe("the member", "the client");
         Some(finding(
             Warning,
@@ -67,6 +69,7 @@ pub(super) fn peers(report: &Report) -> Vec<Finding> {
     if links.is_empty() {
         links.extend(Reason::ALL.into_iter().filter_map(|reason| incoming(report, reason)));
     }
+
     links.sort();
     links.dedup();
     let problem =

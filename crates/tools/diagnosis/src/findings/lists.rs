@@ -20,6 +20,7 @@ pub(super) fn find(report: &Report) -> Vec<Finding> {
             found.push(finding(Critical, problem, advice(report, member)));
         }
     }
+
     let smallest_side = lists.values().min_by_key(|members| members.len()).filter(|_| lists.len() > 1);
     if let Some(side) = smallest_side {
         let lists = Vec::from_iter(lists.iter().map(|(list, members)| {

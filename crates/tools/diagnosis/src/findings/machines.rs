@@ -5,6 +5,7 @@ use crate::collect::{MemberResponses, Report};
 const CLOCK_DIFFERENCE_MAX_S: f64 = 2.0;
 /// Members log a warning if a certificate expires within this number of days.
 const CERTIFICATE_DAYS_MIN: f64 = 30.0;
+const SECONDS_PER_DAY: f64 = 86_400.0;
 const FILES_SHARE_MAX: f64 = 0.8;
 
 pub(super) fn certificates(report: &Report) -> Vec<Finding> {
@@ -17,8 +18,9 @@ pub(super) fn certificates(report: &Report) -> Vec<Finding> {
             );
             found.push(finding(Warning, problem, "Install both files again. No restart is needed."));
         }
+
         for (file, left_s) in &responses.certificates {
-            let days = left_s / 86400.0;
+            let days = left_s / SECONDS_PER_DAY;
             let (severity, when) = match days {
                 days if days < 0.0 => (Critical, "has expired".to_owned()),
                 days if days < CERTIFICATE_DAYS_MIN => (Warning, format!("expires in {days:.0} days")),
@@ -34,7 +36,8 @@ pub(super) fn certificates(report: &Report) -> Vec<Finding> {
 pub(super) fn open_files(report: &Report) -> Vec<Finding> {
     let near_limit = |responses: &MemberResponses| {
         let metrics = responses.metrics.as_ref().ok()?;
-        let (open, max) = (metrics.sum("process_open_fds")?, metrics.sum("process_max_fds")?);
+        let open = metrics.sum("process_open_fds")?;
+        let max = metrics.sum("process_max_fds")?;
         (open > max * FILES_SHARE_MAX).then(|| format!("{open} of {max}"))
     };
     let problem = list_matching_members(report, near_limit)
@@ -49,12 +52,13 @@ pub(super) fn clocks(report: &Report) -> Vec<Finding> {
     };
     let first = clocks().min_by(|left, right| left.0.total_cmp(&right.0));
     let last = clocks().max_by(|left, right| left.0.total_cmp(&right.0));
-    let (Some(first), Some(last)) = (first, last) else { return Vec::new() };
-    let difference = last.0 - first.0;
+    let (Some((earliest_s, behind)), Some((latest_s, ahead))) = (first, last) else { return Vec::new() };
+    let difference = latest_s - earliest_s;
     if difference <= CLOCK_DIFFERENCE_MAX_S {
         return Vec::new();
     }
-    let problem = format!("The clock of {} is {difference:.0} s ahead of that of {}.", last.1, first.1);
+
+    let problem = format!("The clock of {ahead} is {difference:.0} s ahead of that of {behind}.");
     vec![finding(
         Warning,
         problem,

@@ -19,7 +19,7 @@ pub(super) enum Need {
     QuorumWithout(u64),
     /// The voters other than this one are intact, and a quorum.
     IntactQuorumWithout(u64),
-    /// Likewise, and they are Balsa members.
+    /// The Balsa voters other than this one are intact, and a quorum.
     BalsaQuorumWithout(u64),
     /// No member that responds is intact.
     NoIntactCopy,
@@ -45,10 +45,12 @@ impl Need {
             responses.filter(|responses| !is_damaged(responses) && !is_disputed(responses))
         };
         let is_unasked = |member: &&MemberReport| member.responses.is_err() && report.is_connected(member);
+
         match self {
             // A leader that has lost its quorum does not know that at once.
             Need::Quorum => {
-                report.serves_reads() || available >= needed && !all(|responses| responses.status.leader == 0)
+                report.serves_reads()
+                    || (available >= needed && !all(|responses| responses.status.leader == 0))
             }
             Need::LeaderIn(cluster) => {
                 let views = report.survey.clusters.iter().flatten().filter(|view| view.cluster_id == cluster);

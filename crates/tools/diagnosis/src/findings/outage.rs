@@ -1,16 +1,19 @@
 //! Names the reason why a cluster is down, and the one command that brings it back.
 use serde_json::Value;
 
-use super::Severity::{Critical, Warning};
+use super::Severity::{Critical, Note, Warning};
 use super::remedy::{Remedy, offer};
 use super::{Finding, damage, finding, quorum, responding};
 use crate::collect::{MemberResponses, Report};
+use crate::error::QueryError;
 
 const RENEWAL: &str = "Renew expired certificates with the tool that issued them, such as `etcdutl init DIR --renew`, which \
                        also renews its CAs. Under kubeadm, `kubeadm certs check-expiration` shows what to renew; it \
                        cannot renew an expired CA, which you must replace first.";
 const SALVAGE: &str = "A member that does not start may still have the newest data: 'etcdutl salvage --dry-run' with its data \
                        directory shows its term and index.";
+/// How the `reason` in the health page of a member begins if the member doubts its own history.
+const DOUBT_PREFIXES: [&str; 2] = ["CONFLICT: ", "LOST ENTRIES: "];
 
 /// Returns the names of the members for which `holds` is true, if there are any.
 fn names(report: &Report, holds: impl Fn(&MemberResponses) -> bool) -> Option<String> {
@@ -35,16 +38,13 @@ pub(super) fn flag(responses: &MemberResponses, name: &str) -> Option<String> {
     if page["config"].is_object() {
         return page["config"][name].as_str().filter(|value| !value.is_empty()).map(String::from);
     }
+
     let mut words = page["cmdline"].as_array()?.iter().filter_map(Value::as_str);
     let word = words
         .find(|word| word.starts_with('-') && word.trim_start_matches('-').split('=').next() == Some(name))?;
-    Some(
-        word.split_once('=')
-            .map(|(_, value)| value)
-            .or(words.next().filter(|next| !next.starts_with('-')))
-            .unwrap_or_default()
-            .into(),
-    )
+    let following = words.next().filter(|next| !next.starts_with('-'));
+    let attached = word.split_once('=').map(|(_, value)| value);
+    Some(attached.or(following).unwrap_or_default().into())
 }
 
 pub(super) fn has_members_file(report: &Report) -> bool {
@@ -74,13 +74,11 @@ pub(super) fn has_moved(responses: &MemberResponses) -> bool {
 }
 
 pub(super) fn no_response(report: &Report) -> Finding {
-    let has = |text: &str| {
-        report
-            .members
-            .iter()
-            .any(|member| member.responses.as_ref().is_err_and(|error| error.text.contains(text)))
-    };
-    let advice = if has("x509") || has("tls:") {
+    let is_handshake_refused = report
+        .members
+        .iter()
+        .any(|member| member.responses.as_ref().is_err_and(QueryError::is_handshake_refused));
+    let advice = if is_handshake_refused {
         format!(
             "A certificate is refused, as the errors below say. Check --cacert, --cert and --key. {RENEWAL}"
         )
@@ -91,6 +89,7 @@ pub(super) fn no_response(report: &Report) -> Finding {
              majority is lost for good, see `etcdutl recover --help`."
                 .into()
     };
+
     let problem =
         if report.survey.waits.is_empty() { "No member responds." } else { "No member serves clients." };
     finding(Critical, problem, advice)
@@ -111,6 +110,7 @@ pub(super) fn no_leader(report: &Report) -> String {
              members. {RENEWAL} No data is lost, and no restart is needed."
         );
     }
+
     if let Some(names) = names(report, has_moved) {
         let rest = if available < needed {
             format!(" Too few members respond, so start the others too. {}", last_resort(report))
@@ -122,6 +122,7 @@ pub(super) fn no_leader(report: &Report) -> String {
              --initial-cluster, and restart all members with --update-peer-urls. No data is lost.{rest}"
         );
     }
+
     if report.survey.is_split() {
         return format!(
             "Members of different clusters form no quorum, so see that finding first. {}",
@@ -137,7 +138,7 @@ pub(super) fn no_leader(report: &Report) -> String {
     )
 }
 
-/// Returns the arguments with which a rescue finds the files and the backup of a member.
+/// Returns the arguments with which `etcdutl recover` and `etcdutl salvage` find the files and the backup of a member.
 fn location(responses: &MemberResponses, wal_flag: &str) -> String {
     if let Some(file) = word(responses, "config-file") {
         return format!("--config-file={file}");
@@ -178,7 +179,7 @@ fn describe_backup(backup: &Value) -> String {
     }
 }
 
-/// Compares the logs of the survivors and the backup.
+/// Returns the advice for a quorum that is lost for good. It compares where the logs of the survivors and the backup end.
 fn last_resort(report: &Report) -> String {
     let end = |MemberResponses { details, status, .. }: &MemberResponses| {
         details["raft"]["last_term"]
@@ -190,20 +191,23 @@ fn last_resort(report: &Report) -> String {
     let Some((member, best)) = intact().max_by_key(|(_, responses)| end(responses)) else {
         return format!("{} {SALVAGE}", offer(report, [Remedy::SalvageSurvivors(salvage_commands(report))]));
     };
+
     let mut ends = Vec::from_iter(responding(report).map(|(member, responses)| {
-        let ((term, index), revision) =
-            (end(responses), responses.status.header.map(|header| header.revision));
+        let (term, index) = end(responses);
+        let revision = responses.status.header.map(|header| header.revision);
         let revision = revision.map_or(String::new(), |revision| format!(", revision {revision}"));
         let damage =
             if intact().any(|(other, _)| other.name == member.name) { "" } else { ", but needs salvage" };
         format!("{} has term {term}, index {index}{revision}{damage}", member.name)
     }));
+
     let backups = responding(report).map(|(_, responses)| &responses.details["backup"]);
     let newest = backups.filter(|backup| backup.is_object()).max_by_key(|backup| backup["index"].as_u64());
     ends.extend(newest.map(describe_backup));
     let backup = newest.and_then(|backup| backup["index"].as_u64());
     let trust = if backup > Some(end(best).1) { " --trust-backup" } else { "" };
     let command = format!("etcdutl recover {}{trust}", location(best, "wal-dir"));
+
     // A damaged member may have more than any intact one.
     let ahead = responding(report).filter(|(_, responses)| end(responses) > end(best)).map(|(member, responses)| {
         let location = location(responses, "old-wal-dir");
@@ -218,11 +222,12 @@ pub(super) fn strays(report: &Report) -> Vec<Finding> {
     let mut found = Vec::new();
     for (member, responses) in responding(report) {
         let reason = responses.health().reason;
-        let text = ["CONFLICT: ", "LOST ENTRIES: "].iter().find_map(|prefix| reason.strip_prefix(prefix));
+        let text = DOUBT_PREFIXES.iter().find_map(|prefix| reason.strip_prefix(prefix));
         if let Some((problem, advice)) = text.and_then(|text| text.split_once(". ")) {
             found.push(finding(Critical, format!("{} says: {problem}.", member.name), format!("{advice}.")));
         }
     }
+
     for (endpoint, error) in report.strays.iter().filter(|(endpoint, _)| !report.survey.explains(endpoint)) {
         found.push(match error {
             Some(error) => finding(
@@ -246,20 +251,19 @@ pub(super) fn flags(report: &Report) -> Vec<Finding> {
         let has_flag =
             flag(responses, "force-new-cluster").is_some_and(|value| value.is_empty() || value == "true");
         let flags = &responses.health().flags;
-        flags.force_new_cluster || has_flag && !flags.force_is_ignored
+        flags.force_new_cluster || (has_flag && !flags.force_is_ignored)
     };
+
     let has_leader = responding(report).any(|(_, responses)| responses.health().leader_id.is_some());
     let ignored = names(report, |responses| responses.health().flags.force_is_ignored).map(|names| {
         let problem = format!("{names} still has --force-new-cluster. The flag has had its effect, and further starts ignore it.");
-        match has_leader {
-            true => finding(super::Severity::Note, problem, "Remove the flag from its settings."),
-            false => finding(
-                Warning,
-                problem,
-                "The flag brings no quorum back. If the other members are lost for good, use `etcdutl recover`.",
-            ),
+        if has_leader {
+            return finding(Note, problem, "Remove the flag from its settings.");
         }
+        let advice = "The flag brings no quorum back. If the other members are lost for good, use `etcdutl recover`.";
+        finding(Warning, problem, advice)
     });
+
     let forced = names(report, is_forced).map(|names| {
         let problem =
             format!("{names} runs with --force-new-cluster. Its next start removes all other members again.");
@@ -269,17 +273,15 @@ pub(super) fn flags(report: &Report) -> Vec<Finding> {
             "Remove the flag from its settings before its next start.",
         )
     });
+
     // The advice for a split includes the new URLs.
     let moved = responding(report).filter(|(_, responses)| has_moved(responses) && !report.survey.is_split());
     let moved = moved.map(|(member, _)| {
         let problem =
             format!("The flags of {} have other peer URLs than the cluster has stored.", member.name);
         let advice = offer(report, [Remedy::UpdatePeerUrls(member.member.id)]);
-        finding(
-            super::Severity::Note,
-            problem,
-            advice + " If all have moved, restart them with --update-peer-urls.",
-        )
+        finding(Note, problem, advice + " If all have moved, restart them with --update-peer-urls.")
     });
+
     forced.into_iter().chain(ignored).chain(moved).collect()
 }

@@ -71,6 +71,7 @@ pub(super) fn difference(report: &Report) -> Option<Finding> {
         Vec::from_iter(all.iter().map(|member| format!("{} ({})", member.name, member.release))).join(", ");
     let problem =
         format!("Members check different permissions in a transaction, so their data can diverge: {list}.");
+
     let remedy = if differing.iter().any(|member| member.is_go) {
         "Bring all Go members to one release, and run this command again for the setting that Balsa needs."
             .to_owned()

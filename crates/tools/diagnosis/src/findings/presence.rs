@@ -15,12 +15,19 @@ pub(super) fn unreachable(report: &Report) -> Vec<Finding> {
         !member.member.client_ur_ls.is_empty() && !has_other_finding
     };
     let (available, needed) = quorum(report);
+
     let found = report.members.iter().filter(is_expected).filter_map(|member| {
-        let (name, endpoint, reason) = (&member.name, &member.endpoint, member.responses.as_ref().err()?);
-        // Reads prove that some of the silent members run.
-        let state = match report.is_connected(member) {
-            true => Some("is connected to its peers"),
-            false => (available < needed && report.serves_reads()).then_some("may be running"),
+        let name = &member.name;
+        let endpoint = &member.endpoint;
+        let reason = member.responses.as_ref().err()?;
+
+        let state = if report.is_connected(member) {
+            Some("is connected to its peers")
+        } else if available < needed && report.serves_reads() {
+            // Reads need a quorum, so they prove that some of the silent members run.
+            Some("may be running")
+        } else {
+            None
         };
         if let Some(state) = state {
             let problem = format!(
@@ -31,6 +38,7 @@ pub(super) fn unreachable(report: &Report) -> Vec<Finding> {
                           Otherwise check its --advertise-client-urls, the firewall and its log.";
             return Some(finding(Warning, problem, advice));
         }
+
         let problem = match member.member.id {
             0 => format!("No response from {endpoint}: {reason}."),
             _ => format!("{name} does not respond at {endpoint}: {reason}."),

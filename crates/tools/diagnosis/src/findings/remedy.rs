@@ -8,7 +8,7 @@ pub const SETTLE_DISPUTE: &str = "Remove no member yet. Start all members that h
     file member/snap/db.needs-repair in the data directory of each running member that is wrong, but only while a member \
     that is right serves reads. If the others are a quorum, `etcdctl member remove` of that member settles it too.";
 
-/// The numbers are ids of members, unless noted.
+/// A change that the operator can make. The numbers are ids of members, unless noted.
 pub(super) enum Remedy {
     RemoveUnstarted(u64),
     RemoveLostLearner(u64),
@@ -16,13 +16,13 @@ pub(super) enum Remedy {
     /// The member runs with wrong data or a wrong list of members.
     Replace(u64),
     Repair(u64),
-    /// The others are no quorum without the damaged member.
+    /// Removes a damaged member without which the others have no quorum.
     RemoveDamaged(u64),
     /// Has the member's own description of how the value is removed.
     GiveUpValue(String),
     /// Has the commands for all members.
     Salvage(String),
-    /// Likewise, if the other members are lost.
+    /// Like `Salvage`, if the other members are lost.
     SalvageSurvivors(String),
     SettleDispute,
     RemoveStranded(u64),
@@ -43,8 +43,9 @@ pub(super) enum Remedy {
         names: String,
         setting: String,
     },
+    /// Has the number of the timeline.
     RestoreTimeline(u64),
-    /// These three are for the side of a split that is kept.
+    /// This and the next two are for the side of a split brain that is kept.
     StorePeerUrl {
         cluster: u64,
         name: String,
@@ -94,7 +95,7 @@ impl Remedy {
             // A rewritten file gives wrong values valid checksums.
             Remedy::Defragment => vec![NoDamage, DiskSpace],
             Remedy::Restart { .. } => vec![AllVoters],
-            // It works on the files of stopped members.
+            // A restore works on the files of stopped members.
             Remedy::RestoreTimeline(_) => Vec::new(),
             Remedy::StorePeerUrl { cluster, .. }
             | Remedy::Rejoin { cluster, .. }

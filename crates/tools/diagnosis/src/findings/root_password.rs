@@ -9,6 +9,7 @@ pub(super) fn find(report: &Report) -> Vec<Finding> {
     if names.is_empty() {
         return Vec::new();
     }
+
     let problem =
         format!("Authentication is off, although a root password is configured on {}.", names.join(", "));
     let advice = format!(

@@ -11,21 +11,20 @@ pub(super) fn leader(report: &Report) -> Vec<Finding> {
         .filter(|(_, responses)| responses.status.leader == 0)
         .map(|(member, _)| member.name.as_str())
         .collect();
+
     if report.members.iter().any(MemberReport::is_refused) {
-        return report
-            .public
-            .as_deref()
-            .into_iter()
-            .flat_map(leader)
-            .chain([refusal_finding(report)])
-            .collect();
+        let mut found = report.public.as_deref().map(leader).unwrap_or_default();
+        found.push(refusal_finding(report));
+        return found;
     }
+
     if report.members.iter().all(|member| is_explained(report, member)) {
         return Vec::new();
     }
     if available == 0 {
         return vec![outage::no_response(report)];
     }
+
     let is_elected_since = leaderless.len() == responding(report).count() && report.serves_reads();
     if leaderless.is_empty() || is_elected_since {
         return Vec::new();
@@ -35,6 +34,7 @@ pub(super) fn leader(report: &Report) -> Vec<Finding> {
         let advice = "Check that it reaches the peer URLs of the others, and they reach its own.";
         return vec![finding(Critical, problem, advice)];
     }
+
     let advice = outage::no_leader(report);
     vec![finding(
         Critical,
@@ -51,6 +51,7 @@ fn refusal_finding(report: &Report) -> Finding {
         .filter(|(_, error)| error.is_response() && !error.is_denial())
         .map(|(name, error)| format!("{name} ({error})"))
         .collect();
+
     match &report.login_error {
         None if !unexpected.is_empty() => finding(
             Critical,
@@ -74,10 +75,13 @@ fn refusal_finding(report: &Report) -> Finding {
 
 pub(super) fn failed_requests(report: &Report) -> Vec<Finding> {
     let failed = |responses: &MemberResponses| {
+        // Each of these states has a finding of its own.
+        if responses.status.leader == 0 || faults::is_sick(responses) || damage::is_damaged(responses) {
+            return None;
+        }
         let probes = [&responses.reads, &responses.writes];
-        probes.into_iter().flatten().find_map(|latency| latency.error.clone()).filter(|_| {
-            responses.status.leader != 0 && !faults::is_sick(responses) && !damage::is_damaged(responses)
-        })
+        let error = probes.into_iter().flatten().find_map(|latency| latency.error.as_ref())?;
+        Some(error.text.clone())
     };
     let problem = list_matching_members(report, failed)
         .map(|list| format!("Members respond, but requests fail: {list}."));

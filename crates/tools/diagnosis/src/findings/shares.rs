@@ -23,6 +23,7 @@ pub(super) fn dominance(report: &Report) -> Vec<Finding> {
     let has_rival = top.clients.iter().skip(1).any(|row| row.counts.keys + row.counts.events > 0);
     let client = top.clients.first().filter(dominates);
     let client = client.filter(|row| has_rival || prefix.is_some() || row.counts.delayed > 0);
+
     let describe = |kind: &str, row: &Row| {
         let rates = &row.per_second;
         format!(
@@ -37,6 +38,7 @@ pub(super) fn dominance(report: &Report) -> Vec<Finding> {
     let within = |kind: &str, rows: &[Row]| {
         rows.first().filter(|row| prefix.is_some() && share(row) >= HOT_SHARE).map(|row| describe(kind, row))
     };
+
     let sentences = [
         prefix.map(|row| describe("prefix", row)),
         client.map(|row| describe("client", row)),
@@ -44,6 +46,7 @@ pub(super) fn dominance(report: &Report) -> Vec<Finding> {
         within("key", &top.keys),
     ];
     let problem = Vec::from_iter(sentences.into_iter().flatten()).join(" ");
+
     let advice =
         "Watch it with `etcdctl top`. If this load is not expected, slow down or stop the program behind it.";
     if prefix.iter().chain(&client).any(|row| row.counts.delayed > 0) {
@@ -57,16 +60,18 @@ pub(super) fn full_prefixes(report: &Report) -> Vec<Finding> {
     let top = report.top();
     let full = top.quotas.iter().filter(|quota| used_share(quota) >= QUOTA_SHARE_MAX);
     let findings = full.take(FULL_PREFIXES_MAX).map(|quota| {
+        let refused = if quota.used_bytes >= quota.limit_bytes {
+            "Writes that grow it are refused."
+        } else {
+            "Writes that do not fit are refused."
+        };
         let problem = format!(
-            "The prefix {} uses {} of its quota of {}. {}",
+            "The prefix {} uses {} of its quota of {}. {refused}",
             quote(quota.prefix.as_bytes()),
             size(quota.used_bytes),
             size(quota.limit_bytes),
-            match quota.used_bytes >= quota.limit_bytes {
-                true => "Writes that grow it are refused.",
-                false => "Writes that do not fit are refused.",
-            }
         );
+
         let is_inside = |row: &&Row| match quota.prefix.split_once("**") {
             Some((root, namespace)) => row.name.name.starts_with(root) && row.name.name.contains(namespace),
             None => row.name.name.starts_with(&quota.prefix),

@@ -11,6 +11,10 @@ use crate::members;
 const UNUSED_SHARE_MAX: f64 = 0.5;
 /// Less unused space is not worth a defragmentation.
 const UNUSED_BYTES_MIN: f64 = 100e6;
+/// An early compaction is reported for this long.
+const EARLY_COMPACTION_NOTE_S: u64 = 86_400;
+/// An early compaction is a warning for this long.
+const EARLY_COMPACTION_WARNING_S: u64 = 3600;
 
 pub(super) fn quota(report: &Report) -> Vec<Finding> {
     let share = |responses: &MemberResponses| {
@@ -31,7 +35,8 @@ pub fn quota_share(responses: &MemberResponses) -> Option<f64> {
 #[allow(clippy::cast_precision_loss)] // sizes are far below 2^52
 pub(super) fn unused(report: &Report) -> Vec<Finding> {
     let unused = |responses: &MemberResponses| {
-        let (size, used) = (responses.status.db_size as f64, responses.status.db_size_in_use as f64);
+        let size = responses.status.db_size as f64;
+        let used = responses.status.db_size_in_use as f64;
         let is_wasteful = size - used >= UNUSED_BYTES_MIN && size - used >= size * UNUSED_SHARE_MAX;
         is_wasteful.then(|| format!("{:.0} of {:.0} MB", (size - used) / 1e6, size / 1e6))
     };
@@ -66,9 +71,10 @@ pub(super) fn has_room(report: &Report) -> bool {
 }
 
 pub(super) fn advice_for_database(report: &Report) -> String {
-    let filler = match responding(report).any(|(_, responses)| has_room_after_defragmentation(responses)) {
-        true => Some(Filler::FreePages),
-        false => usage(report).map(SpaceUse::filler),
+    let filler = if responding(report).any(|(_, responses)| has_room_after_defragmentation(responses)) {
+        Some(Filler::FreePages)
+    } else {
+        usage(report).map(SpaceUse::filler)
     };
     let mut advice = advice(report, filler, quota_setting(report))
         + " Balsa then releases the space and clears the alarm by itself. If it stays, as with Go etcd, run this command again.";
@@ -93,7 +99,8 @@ fn has_room_after_defragmentation(responses: &MemberResponses) -> bool {
 pub(super) fn early_compactions(report: &Report) -> Vec<Finding> {
     let ages =
         responding(report).filter_map(|(_, responses)| responses.health().history?.compacted_early_s_ago);
-    let Some(age_s) = ages.min().filter(|age_s| *age_s < 86_400) else { return Vec::new() };
+    let Some(age_s) = ages.min().filter(|age_s| *age_s < EARLY_COMPACTION_NOTE_S) else { return Vec::new() };
+
     let problem = format!(
         "History has nearly filled the quota, so the leader has compacted early, last {} ago.",
         golang::duration(std::time::Duration::from_secs(age_s))
@@ -103,7 +110,7 @@ pub(super) fn early_compactions(report: &Report) -> Vec<Finding> {
          shows, or raise {}. A continuous backup keeps the whole history.",
         quota_setting(report)
     );
-    vec![finding(if age_s < 3600 { Warning } else { Note }, problem, advice)]
+    vec![finding(if age_s < EARLY_COMPACTION_WARNING_S { Warning } else { Note }, problem, advice)]
 }
 
 pub(super) fn advice(report: &Report, filler: Option<Filler>, flag: &str) -> String {
@@ -113,10 +120,12 @@ pub(super) fn advice(report: &Report, filler: Option<Filler>, flag: &str) -> Str
             offer(report, [Remedy::Defragment])
         );
     }
+
     let text = match filler {
         Some(filler) => format!("Of the used space, {}", filler.advice(flag)),
         None => format!("`etcdctl console` shows what uses the space. If {}", Filler::History.advice(flag)),
     };
+
     // A member chooses its own URL, so any other character could end up in a shell.
     let is_plain = |url: &str| url.chars().all(|c| c.is_ascii_alphanumeric() || "/.:_-[]".contains(c));
     let source = responding(report)
@@ -124,6 +133,7 @@ pub(super) fn advice(report: &Report, filler: Option<Filler>, flag: &str) -> Str
     let Some((member, responses)) = source else {
         return text + ".";
     };
+
     let revision = responses.status.header.unwrap_or_default().revision;
     let command = usage::safe_compaction(
         &format!("history-{revision}.db"),

@@ -7,7 +7,7 @@ use crate::text::seconds;
 
 /// Above this round trip between members, etcd's default alerts fire.
 const ROUND_TRIP_MAX_S: f64 = 0.150;
-/// A probe that meets a restarting peer is slow too. Up to this number of them says nothing about the network.
+/// A probe that meets a restarting peer is slow too, so up to this many slow probes do not count.
 const SLOW_PROBES_MAX: f64 = 8.0;
 const ROUND_TRIPS: &str = "etcd_network_peer_round_trip_time_seconds";
 const PROBE_MAX: Duration = Duration::from_millis(100);

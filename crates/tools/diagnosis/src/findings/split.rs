@@ -41,22 +41,21 @@ fn cause(clusters: &[Cluster<'_>]) -> String {
             Vec::from_iter(first.peer_urls()).join(", ")
         );
     }
-    let mistake = match clusters.iter().all(|cluster| cluster.peer_urls() == first.peer_urls()) {
-        true => {
-            "All list the same members, so their first starts had different values of --initial-cluster-token, an added member \
-             was started without --initial-cluster-state=existing, a data directory is from an earlier cluster, or they were \
-             restored from different snapshots or with different tools or flags."
-        }
-        false => {
-            "They list different members, so their first starts had different values of --initial-cluster, a data directory is \
-             from an earlier cluster, or --endpoints names unrelated clusters."
-        }
+
+    let mistake = if clusters.iter().all(|cluster| cluster.peer_urls() == first.peer_urls()) {
+        "All list the same members, so their first starts had different values of --initial-cluster-token, an added member \
+         was started without --initial-cluster-state=existing, a data directory is from an earlier cluster, or they were \
+         restored from different snapshots or with different tools or flags."
+    } else {
+        "They list different members, so their first starts had different values of --initial-cluster, a data directory is \
+         from an earlier cluster, or --endpoints names unrelated clusters."
     };
     format!("They refuse each other with \"cluster ID mismatch\". {mistake}")
 }
 
 fn remedy(report: &Report, clusters: &[Cluster<'_>]) -> String {
-    // Only the operator knows whose data is right, so this is an example. Among equals, it is the first.
+    // Only the operator knows whose data is right, so the steps take the largest cluster as an example. The reversal makes
+    // `max_by_key` choose the first among equals.
     let candidates = clusters.iter().enumerate().rev().filter(|(_, cluster)| cluster.has_served());
     let Some((at, &kept)) = candidates.max_by_key(|(_, cluster)| (cluster.0.len(), cluster.revision()))
     else {
@@ -123,6 +122,7 @@ fn lone_member(report: &Report) -> Option<Finding> {
     let responses = member.responses.as_ref().ok().filter(|responses| responses.members.len() == 1)?;
     let initial = flag(responses, "initial-cluster").filter(|_| !has_members_file(report))?;
     let names = BTreeSet::from_iter(initial.split(',').filter_map(|entry| Some(entry.split_once('=')?.0)));
+
     let problem = format!(
         "{} is a cluster of one, although its --initial-cluster has {} members.",
         member.name,

@@ -323,7 +323,7 @@ fn slow_disks_and_networks_and_old_certificates_are_found() {
     assert_eq!(
         findings_after_response(|responses| {
             responses.reads = Some(Latency { took: vec![Duration::from_millis(250)], error: None });
-            responses.writes = Some(Latency { took: Vec::new(), error: Some("timeout".to_owned()) });
+            responses.writes = Some(Latency { took: Vec::new(), error: Some("timeout".into()) });
         }),
         "Critical: Members respond, but requests fail: m3 (timeout).\nWarning: Reads are slow: m3 (250 ms).\n"
     );

@@ -106,13 +106,11 @@ impl Top {
         let is_written = self.writes.as_ref().is_some_and(|rows| !rows.is_empty());
         let is_partial =
             self.members.iter().any(|member| member.source == Source::Watch && member.error.is_some());
-        if is_written
-            || is_partial
-            || self.methods.is_empty()
-            || self.weight() > LIGHT_WEIGHT_MAX * self.members.len() as f64
-        {
+        let is_busy = self.weight() > LIGHT_WEIGHT_MAX * self.members.len() as f64;
+        if is_written || is_partial || is_busy || self.methods.is_empty() {
             return;
         }
+
         let is_polling = |row: &Row| POLLING.contains(&&*row.name.name) && row.counts.errors == 0;
         let note = if self.prefixes.is_empty() && self.methods.iter().all(is_polling) {
             self.tables_mut().for_each(Vec::clear);

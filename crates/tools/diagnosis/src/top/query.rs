@@ -6,8 +6,17 @@ use futures_util::future::join_all;
 use usage::{QuotaUse, Report};
 
 use super::{Member, Source, Top, uncounted};
-use crate::members::{Target, reason};
+use crate::members::{Target, USER_NAME_EMPTY, reason};
 use crate::sample::Sampler;
+
+/// The errors with which a member refuses a user. They are protocol.
+const DENIALS: [&str; 5] = [
+    "etcdserver: permission denied",
+    USER_NAME_EMPTY,
+    "etcdserver: user name not found",
+    "etcdserver: invalid auth token",
+    "etcdserver: authentication failed",
+];
 
 /// The members refuse to tell this user about their load.
 #[derive(Clone, Debug)]
@@ -21,22 +30,17 @@ pub(crate) async fn report(client: &Client) -> Result<Option<Report>, String> {
 }
 
 fn is_denial(error: &str) -> bool {
-    [
-        "permission denied",
-        "user name is empty",
-        "user name not found",
-        "invalid auth token",
-        "authentication failed",
-    ]
-    .iter()
-    .any(|text| error.contains(&format!("etcdserver: {text}")))
+    DENIALS.iter().any(|denial| error.contains(*denial))
 }
 
 impl Sampler {
     /// Returns the load of the cluster. If a member does not count its load, it is observed for `window`.
     pub async fn top(&mut self, window: Duration) -> Result<Top, Denied> {
         let results = self.reports().await;
-        let (mut members, mut reports, mut others) = (Vec::new(), Vec::new(), Vec::new());
+
+        let mut members = Vec::new();
+        let mut reports = Vec::new();
+        let mut others = Vec::new();
         for (target, result) in self.targets.iter().zip(results) {
             let (source, error) = match result {
                 Ok(Some(report)) => {
@@ -52,7 +56,9 @@ impl Sampler {
             members.push(Member { name: target.name(), endpoint: target.endpoint.clone(), source, error });
         }
         let is_permitted = !reports.is_empty();
-        let (mut writes, mut watch_error) = (None, None);
+
+        let mut writes = None;
+        let mut watch_error = None;
         if !others.is_empty() {
             let (watched, methods) = tokio::join!(
                 uncounted::writes(self.watched_member(&others), window),
@@ -61,14 +67,22 @@ impl Sampler {
             for (member, result) in
                 members.iter_mut().filter(|member| member.source == Source::Watch).zip(methods)
             {
-                member.error = result.map(|report| reports.push(report)).err();
+                match result {
+                    Ok(report) => reports.push(report),
+                    Err(error) => member.error = Some(error),
+                }
             }
-            watch_error = watched.map(|rows| writes = Some(rows)).err();
+            match watched {
+                Ok(rows) => writes = Some(rows),
+                Err(error) => watch_error = Some(error),
+            }
         }
+
         let mut errors = members.iter().flat_map(|member| &member.error).chain(&watch_error);
         if !is_permitted && let Some(error) = errors.find(|error| is_denial(error)) {
             return Err(Denied(error.clone()));
         }
+
         let mut top = Top { members, writes, ..Top::sum(&Vec::from_iter(&reports)) };
         top.explain_members();
         top.notes.extend(watch_error.map(|error| format!("The writes cannot be watched: {error}.")));
@@ -86,10 +100,13 @@ impl Sampler {
     async fn reports(&mut self) -> Vec<Result<Option<Report>, String>> {
         self.update_targets().await;
         let reports = self.targets.iter_mut().map(|target| async move {
-            // After an error, the next sample connects again.
-            report(&target.client.clone().map_err(|error| error.text)?)
-                .await
-                .inspect_err(|error| target.client = Err(error.as_str().into()))
+            let client = target.client.clone().map_err(|error| error.text)?;
+            let result = report(&client).await;
+            if let Err(error) = &result {
+                // The next sample connects again.
+                target.client = Err(error.as_str().into());
+            }
+            result
         });
         join_all(reports).await
     }

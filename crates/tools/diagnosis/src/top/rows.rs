@@ -29,7 +29,8 @@ pub struct Rates {
 
 impl Row {
     fn add(&mut self, counts: &Counts, seconds: f64) {
-        let (rates, rate) = (&mut self.per_second, |count: u64| count as f64 / seconds);
+        let rates = &mut self.per_second;
+        let rate = |count: u64| count as f64 / seconds;
         rates.weight += rate(counts.weight());
         rates.requests += rate(counts.requests);
         rates.errors += rate(counts.errors);
@@ -61,7 +62,9 @@ impl Row {
 pub(super) fn sum<'a>(tables: impl IntoIterator<Item = (&'a [usage::Row], f64)>) -> Vec<Row> {
     let mut sums = BTreeMap::<&Name, Row>::new();
     for (rows, seconds) in tables {
-        rows.iter().for_each(|row| sums.entry(&row.name).or_default().add(&row.counts, seconds));
+        for row in rows {
+            sums.entry(&row.name).or_default().add(&row.counts, seconds);
+        }
     }
     let mut rows: Vec<Row> = sums.into_iter().map(|(name, row)| Row { name: name.clone(), ..row }).collect();
     rows.sort_by(|left, right| right.per_second.weight.total_cmp(&left.per_second.weight));

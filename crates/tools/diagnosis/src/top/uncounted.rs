@@ -17,7 +17,10 @@ const WEIGHT_MAX: u64 = 64 << 20;
 pub async fn writes(client: &Client, window: Duration) -> Result<Vec<Row>, String> {
     let (key, range_end) = range::prefix(b"");
     let mut watcher = client.watch(WatchCreateRequest { key, range_end, ..WatchCreateRequest::default() });
-    let (start, mut weight, mut changes) = (Instant::now(), 0, Vec::new());
+    let start = Instant::now();
+    let mut weight = 0;
+    let mut changes = Vec::new();
+
     while weight < WEIGHT_MAX
         && let Ok(response) = timeout_at(start + window, watcher.next()).await
     {
