@@ -4,6 +4,9 @@ use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 
+/// How often a bar or a spinner is updated if its task reports no progress itself.
+const TICK_INTERVAL: Duration = Duration::from_millis(100);
+
 /// Creates a progress bar for `bytes` bytes. It disappears when it is dropped.
 pub fn bytes(what: &'static str, bytes: u64) -> Progress {
     bar(what, bytes, "{msg} [{bar:40}] {bytes}/{total_bytes}, {eta} left")
@@ -25,14 +28,15 @@ fn bar(what: &'static str, len: u64, template: &str) -> Progress {
 /// Creates a progress bar for `bytes` bytes that polls the counter `done` and shows its increase since the start. For
 /// tasks that cannot report their progress.
 pub fn polling_bar(what: &'static str, bytes: u64, done: fn() -> u64) -> Progress {
-    let (progress, start) = (self::bytes(what, bytes), done());
+    let progress = self::bytes(what, bytes);
+    let start = done();
     let bar = progress.0.clone();
     if !bar.is_hidden() {
         bar.tick();
         std::thread::spawn(move || {
             while !bar.is_finished() {
                 bar.set_position((done() - start).min(bytes));
-                std::thread::sleep(Duration::from_millis(100));
+                std::thread::sleep(TICK_INTERVAL);
             }
         });
     }
@@ -42,7 +46,7 @@ pub fn polling_bar(what: &'static str, bytes: u64, done: fn() -> u64) -> Progres
 /// Shows that a task of unknown length is running.
 pub fn spinner(what: &'static str) -> Progress {
     let bar = ProgressBar::new_spinner().with_message(what);
-    bar.enable_steady_tick(Duration::from_millis(100));
+    bar.enable_steady_tick(TICK_INTERVAL);
     Progress(bar)
 }
 

@@ -32,6 +32,7 @@ pub fn password(question: &str, out: impl AsFd) -> io::Result<String> {
         // If the echo cannot be disabled, read the password nevertheless. Input that was typed ahead is kept.
         let _ = tcsetattr(&stdin, OptionalActions::Now, &no_echo);
     }
+
     // As with all output of the tools, the command continues if the question cannot be written.
     output::record(write!(out, "{question}"));
     let line = line(saved.is_some());
@@ -40,7 +41,11 @@ pub fn password(question: &str, out: impl AsFd) -> io::Result<String> {
     }
     // The newline was not echoed.
     output::record(writeln!(out));
-    Ok(line?.unwrap_or_else(|| std::process::exit(INTERRUPTED)).trim().to_owned())
+
+    match line? {
+        Some(line) => Ok(line.trim().to_owned()),
+        None => std::process::exit(INTERRUPTED),
+    }
 }
 
 /// Reads a line from stdin without its newline, or up to the end of input. Returns `None` if the user of a terminal

@@ -15,26 +15,22 @@ pub fn draw(headings: &[&str], rows: &[Vec<String>], out: &mut dyn Write) -> io:
         .enumerate()
         .map(|(column, heading)| rows.iter().map(|row| width(row[column])).fold(width(heading), usize::max))
         .collect();
+
     let rule = |left: char, middle: &str, right: char| {
         let bars: Vec<String> = widths.iter().map(|width| "─".repeat(width + 2)).collect();
         format!("{left}{}{right}", bars.join(middle))
     };
     let line = |cells: Vec<String>| format!("│ {} │", cells.join(" │ "));
+
     writeln!(out, "{}", rule('┌', "┬", '┐'))?;
-    writeln!(
-        out,
-        "{}",
-        line(headings.iter().zip(&widths).map(|(text, width)| format!("{text:^width$}")).collect())
-    )?;
+    let centred = headings.iter().zip(&widths).map(|(text, width)| format!("{text:^width$}"));
+    writeln!(out, "{}", line(centred.collect()))?;
     if !rows.is_empty() {
         writeln!(out, "{}", rule('├', "┼", '┤'))?;
     }
     for row in &rows {
-        writeln!(
-            out,
-            "{}",
-            line(row.iter().zip(&widths).map(|(text, width)| format!("{text:>width$}")).collect())
-        )?;
+        let aligned = row.iter().zip(&widths).map(|(text, width)| format!("{text:>width$}"));
+        writeln!(out, "{}", line(aligned.collect()))?;
     }
     writeln!(out, "{}", rule('└', "┴", '┘'))?;
     Ok(())
@@ -48,6 +44,7 @@ pub fn columns(headings: &[&str], rows: &[Vec<String>]) -> String {
     let rows: Vec<Vec<String>> = [headings].into_iter().chain(rows).collect();
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
     let widths: Vec<usize> = (0..rows[0].len()).map(width).collect();
+
     let line = |row: &Vec<String>| {
         let cells: Vec<String> =
             row.iter().zip(&widths).map(|(cell, width)| format!("{cell:width$}")).collect();
