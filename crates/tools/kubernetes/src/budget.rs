@@ -9,15 +9,21 @@ pub const MAP_BYTES: usize = 640;
 pub const ITEM_BYTES: usize = 64;
 /// No parser accepts more levels.
 pub const DEPTH_MAX: usize = 128;
+/// Any value may take this much memory when it is decoded.
+const BASE_BYTES: usize = 32 << 20;
+/// Each stored byte adds this much to the budget.
+const BYTES_PER_STORED_BYTE: usize = 32;
 
 /// Returns the memory that a stored value may take when it is decoded.
 pub fn of(value: &[u8]) -> usize {
-    value.len().saturating_mul(32).saturating_add(32 << 20)
+    value.len().saturating_mul(BYTES_PER_STORED_BYTE).saturating_add(BASE_BYTES)
 }
 
 /// Estimates the memory of parsed JSON.
 pub fn json_cost(text: &[u8]) -> usize {
-    let (mut cost, mut is_quoted, mut bytes) = (0_usize, false, text.iter());
+    let mut cost = 0_usize;
+    let mut is_quoted = false;
+    let mut bytes = text.iter();
     while let Some(byte) = bytes.next() {
         match byte {
             b'"' => is_quoted = !is_quoted,

@@ -1,4 +1,4 @@
-//! Tells a change of what an object should be from a report about what it is.
+//! Distinguishes an edit of an object's desired state from an update of its status.
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -38,20 +38,25 @@ impl Edit {
         {
             return None;
         }
+
         let previous = previous()?;
-        let (mut old, mut new) = (content(previous.as_ref())?, content(value)?);
+        let mut old = content(previous.as_ref())?;
+        let mut new = content(value)?;
         if new["metadata"]["deletionTimestamp"].is_string() {
             return None;
         }
-        let (old_managers, managers) = (take_generated(&mut old), take_generated(&mut new));
+
+        let old_managers = take_generated(&mut old);
+        let managers = take_generated(&mut new);
         let path = difference(&old, &new)?;
         let may_be_author = |entry: &&Value| {
             entry["subresource"] != "status"
-                || owns(&entry["fieldsV1"], &path) && !old_managers.contains(entry)
+                || (owns(&entry["fieldsV1"], &path) && !old_managers.contains(entry))
         };
         let author = managers.iter().filter(may_be_author).max_by_key(|entry| {
             (owns(&entry["fieldsV1"], &path), !old_managers.contains(entry), entry["time"].as_str())
         });
+
         let manager = author.and_then(|entry| entry["manager"].as_str()).unwrap_or_default().to_owned();
         let field = path.join(".").replace(".[", "[");
         (!CONTROL_PLANE.contains(&manager.as_str())).then_some(Edit { field, manager })
@@ -88,7 +93,7 @@ fn take_generated(content: &mut Value) -> Vec<Value> {
     if let Some(Value::Array(entries)) = managers { entries } else { Vec::new() }
 }
 
-/// Returns the path of a field that differs. The metadata comes last, because it says least.
+/// Returns the path of a field that differs. The metadata is compared last, because it describes an edit least well.
 fn difference(old: &Value, new: &Value) -> Option<Vec<String>> {
     let below = |name: String, old: &Value, new: &Value| Some([vec![name], difference(old, new)?].concat());
     match (old, new) {
@@ -105,13 +110,18 @@ fn difference(old: &Value, new: &Value) -> Option<Vec<String>> {
     }
 }
 
+/// Returns whether the `fieldsV1` of a manager include the field at `path`.
 fn owns(fields: &Value, path: &[String]) -> bool {
     match (fields.as_object(), path) {
         (None, _) => false,
-        (Some(children), [name, rest @ ..]) if !children.is_empty() => match name.starts_with('[') {
-            true => children.iter().any(|(name, item)| name != "." && owns(item, rest)),
-            false => owns(&fields[format!("f:{name}")], rest),
-        },
+        (Some(children), [name, rest @ ..]) if !children.is_empty() => {
+            if name.starts_with('[') {
+                // Managed fields do not name the items of a list by their index, so any item counts.
+                children.iter().any(|(name, item)| name != "." && owns(item, rest))
+            } else {
+                owns(&fields[format!("f:{name}")], rest)
+            }
+        }
         _ => true,
     }
 }

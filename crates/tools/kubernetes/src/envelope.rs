@@ -64,16 +64,19 @@ pub fn decode(bytes: &[u8]) -> Result<Decoded<'_>, DecodeError> {
         Some(decoded) => return Ok(decoded),
         None => {}
     }
+
     let known = schema::kind(&api_version, &kind);
     let is_costly = |descriptor: &prost_reflect::MessageDescriptor| {
         budget::message_cost(descriptor, &raw, 0) > budget::of(bytes)
     };
-    if known
-        .as_ref()
-        .map_or_else(|| is_costly(&schema::only_metadata()) || is_costly(&schema::no_fields()), is_costly)
-    {
+    let is_too_complex = match &known {
+        Some(descriptor) => is_costly(descriptor),
+        None => is_costly(&schema::only_metadata()) || is_costly(&schema::no_fields()),
+    };
+    if is_too_complex {
         return Ok(Decoded::TooComplex);
     }
+
     let parse = |descriptor| DynamicMessage::decode(descriptor, raw.as_slice());
     Ok(match known {
         Some(descriptor) => match parse(descriptor) {

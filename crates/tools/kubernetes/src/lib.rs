@@ -121,7 +121,10 @@ fn decode_expanded(value: &[u8]) -> Decoded<'_> {
     } else if let Some(rest) = value.strip_prefix(ENCRYPTED_PREFIX) {
         encrypted(rest).unwrap_or_else(|| Decoded::Damaged("malformed encryption prefix".to_owned()))
     } else if value.starts_with(CBOR_PREFIX) {
-        cbor::parse(value).map_or_else(|other| other, |content| classify(content).unwrap_or(Decoded::Cbor))
+        match cbor::parse(value) {
+            Ok(content) => classify(content).unwrap_or(Decoded::Cbor),
+            Err(undecoded) => undecoded,
+        }
     } else {
         json(value).unwrap_or(Decoded::Plain(value))
     }
@@ -129,10 +132,11 @@ fn decode_expanded(value: &[u8]) -> Decoded<'_> {
 
 /// Returns whether a value looks like one of the API server, without decoding it.
 pub fn may_be_object(value: &[u8]) -> bool {
-    [PROTOBUF_PREFIX, ENCRYPTED_PREFIX, CBOR_PREFIX, COMPRESSED_PREFIX]
-        .iter()
-        .any(|prefix| value.starts_with(prefix))
-        || value.starts_with(b"{") && memchr::memmem::find(value, b"\"apiVersion\"").is_some()
+    let prefixes = [PROTOBUF_PREFIX, ENCRYPTED_PREFIX, CBOR_PREFIX, COMPRESSED_PREFIX];
+    if prefixes.iter().any(|prefix| value.starts_with(prefix)) {
+        return true;
+    }
+    value.starts_with(b"{") && memchr::memmem::find(value, b"\"apiVersion\"").is_some()
 }
 
 /// Returns whether an object is stored in protobuf, the only encoding in which [`decode`] checks the types of fields.

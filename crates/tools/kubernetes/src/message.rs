@@ -12,7 +12,8 @@ use crate::unknown;
 
 /// Returns a JSON object with the fields of a message.
 pub fn to_object(message: &DynamicMessage) -> Value {
-    let (mut fields, mut unknown_fields) = (Map::new(), Vec::new());
+    let mut fields = Map::new();
+    let mut unknown_fields = Vec::new();
     collect(message, &mut fields, &mut unknown_fields);
     fields.retain(|_, value| !value.is_null());
     if !unknown_fields.is_empty() {

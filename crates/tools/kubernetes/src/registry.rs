@@ -77,7 +77,8 @@ impl Registry {
     pub fn place<'a>(&self, key: &'a [u8]) -> Option<Place<'a>> {
         let path = std::str::from_utf8(key).ok()?.strip_prefix(&self.prefix)?;
         let len = resource_len(path.as_bytes())?;
-        let (resource, rest) = (&path[..len], &path[len + 1..]);
+        let resource = &path[..len];
+        let rest = &path[len + 1..];
         let (namespace, name) =
             rest.split_once('/').map_or((None, rest), |(first, name)| (Some(first), name));
         Some(Place { resource, namespace, name })
@@ -99,6 +100,7 @@ impl Registry {
 
 /// Returns whether the name of a resource can be the plural of a kind.
 pub fn may_have_kind(resource: &str, kind: &str) -> bool {
+    // A plural can change the ending, as in `NetworkPolicy` and `networkpolicies`.
     let stem = String::from_iter(kind.to_lowercase().chars().take(kind.len().saturating_sub(2)));
     resource.split('/').any(|part| part.starts_with(&stem))
         || matches!((kind, resource), ("Node", "minions") | ("ReplicationController", "controllers"))

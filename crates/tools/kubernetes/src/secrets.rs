@@ -13,7 +13,8 @@ pub fn names_secret_kind(value: &[u8]) -> bool {
     memchr::memmem::find_iter(value, b"Secret").any(|at| {
         let before = &value[..at];
         let name_end = before.iter().rposition(|byte| !SEPARATORS.contains(byte));
-        matches!(before, [.., b'v', b'1', 0x12, _])
-            || name_end.is_some_and(|end| before[..=end].ends_with(b"kind"))
+        // In protobuf, the kind follows the API version, the key of its field and its length.
+        let follows_version = matches!(before, [.., b'v', b'1', 0x12, _]);
+        follows_version || name_end.is_some_and(|end| before[..=end].ends_with(b"kind"))
     })
 }

@@ -14,6 +14,7 @@ pub fn describe(field: &UnknownField) -> Option<Value> {
     field.encode(&mut encoded);
     let mut rest = encoded.as_slice();
     let (number, wire_type) = decode_key(&mut rest).ok()?;
+
     let (name, value): (&str, Value) = match wire_type {
         WireType::Varint => ("varint", decode_varint(&mut rest).ok()?.cast_signed().into()),
         WireType::ThirtyTwoBit => ("fixed32", u32::from_le_bytes(rest.try_into().ok()?).into()),

@@ -52,6 +52,7 @@ fn entry(key: &str, value: &Value, indent: usize, out: &mut Formatter<'_>) -> Re
     } else {
         out.write_str(&key)?;
     }
+
     let inner = match value {
         Value::Object(fields) if !fields.is_empty() => indent + 2,
         Value::Array(items) if !items.is_empty() => indent,
