@@ -37,7 +37,7 @@ impl Call {
 
     /// Connects to the cluster. Unary calls use `--command-timeout`.
     pub async fn session(&mut self) -> Result<Session, Failure> {
-        self.session_as("etcd-client", false).await
+        self.session_as("etcd-client").await
     }
 
     /// Connects to the cluster for a command that waits without a limit in etcdctl 3.7. Calls only have a timeout if
@@ -50,22 +50,22 @@ impl Call {
 
     /// Connects with [`connect_bulk`], for a command that prints text or JSON. Each call uses `--command-timeout`.
     pub async fn bulk_session(&mut self) -> Result<Session, Failure> {
-        let Global { style, options, command_timeout } =
-            Global::resolve(&mut self.flags, "client", false).await?;
+        let Global { style, options, command_timeout } = Global::resolve(&mut self.flags, "client").await?;
         style.format.require(&[Format::Simple, Format::Json])?;
         let client = connect_bulk(options, &self.flags).await?.with_timeout(Some(command_timeout));
         Ok(Session { client, style, command_timeout })
     }
 
-    pub async fn session_as(&mut self, logger: &'static str, is_watch: bool) -> Result<Session, Failure> {
-        let global = Global::resolve(&mut self.flags, logger, is_watch).await?;
-        let client = connect(global.options).await?;
-        let timeout = global.command_timeout;
-        Ok(Session {
-            client: client.with_timeout(Some(timeout)),
-            style: global.style,
-            command_timeout: timeout,
-        })
+    /// Like [`Call::session`]. `logger` is the logger name in log lines.
+    pub async fn session_as(&mut self, logger: &'static str) -> Result<Session, Failure> {
+        let global = Global::resolve(&mut self.flags, logger).await?;
+        Session::open(global).await
+    }
+
+    /// Like [`Call::session`], for `watch`, which has environment variables of its own.
+    pub async fn watch_session(&mut self) -> Result<Session, Failure> {
+        let global = Global::resolve_for_watch(&mut self.flags, "etcd-client").await?;
+        Session::open(global).await
     }
 }
 
@@ -94,6 +94,12 @@ pub fn connection_failure(error: Error) -> Failure {
 }
 
 impl Session {
+    async fn open(global: Global) -> Result<Session, Failure> {
+        let Global { style, options, command_timeout } = global;
+        let client = connect(options).await?.with_timeout(Some(command_timeout));
+        Ok(Session { client, style, command_timeout })
+    }
+
     pub fn show(&self, output: &Output<'_>) -> Result<(), Failure> {
         self.style.show(output)
     }

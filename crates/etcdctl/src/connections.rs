@@ -11,7 +11,7 @@ use client::{ConnectionEvent, Error, FailedAttempt, Obstacle};
 
 use crate::failure::{Failure, code};
 
-/// Time without a connection after which a command says what it waits for. Commands with the default timeout end before.
+/// Time without a connection after which a command reports what it waits for. The default timeout is shorter.
 const NOTICE_DELAY: Duration = Duration::from_secs(6);
 
 /// The connections to `--endpoints`.
@@ -63,6 +63,7 @@ pub fn explain(failure: &Failure) -> Vec<String> {
 
     let may_be_login = failure.code == code::CONNECTION;
     let flag = if may_be_login { "--dial-timeout and --command-timeout" } else { "--command-timeout" };
+
     let state = CLUSTER.state();
     let connected = state.links.iter().filter(|(_, link)| **link == Link::Connected);
     connected.map(|(url, _)| cause_line(&cause::slow_request(url, flag))).collect()
@@ -109,7 +110,8 @@ impl Tracker {
             ConnectionEvent::Connected => {
                 state.links.insert(url.to_owned(), Link::Connected);
                 state.outage = None;
-                if std::mem::take(&mut state.is_outage_reported) {
+                if state.is_outage_reported {
+                    state.is_outage_reported = false;
                     eprintln!("Connected to {}", printable(url));
                 }
             }
@@ -175,7 +177,8 @@ impl Tracker {
         let warning = printable(&format!(
             "Warning: {peer} cannot serve the request: {reason}; if this lasts, run 'etcdctl diagnostic'"
         ));
-        if self.state().warnings.insert(warning.clone()) {
+        let is_new = self.state().warnings.insert(warning.clone());
+        if is_new {
             eprintln!("{warning}");
         }
     }

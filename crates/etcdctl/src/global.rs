@@ -68,19 +68,31 @@ pub struct Global {
 
 impl Global {
     /// Sets flags from the environment and converts them to client options. `logger` is the logger name in log lines.
-    pub async fn resolve(flags: &mut Flags, logger: &'static str, is_watch: bool) -> Result<Global, Failure> {
-        from_environment(flags, is_watch)?;
+    pub async fn resolve(flags: &mut Flags, logger: &'static str) -> Result<Global, Failure> {
+        from_environment(flags)?;
+        Global::from_flags(flags, logger).await
+    }
+
+    /// Like [`Global::resolve`], without a warning about the variables that only `watch` reads.
+    pub async fn resolve_for_watch(flags: &mut Flags, logger: &'static str) -> Result<Global, Failure> {
+        read_environment(flags, &WATCH_VARIABLES)?;
+        Global::from_flags(flags, logger).await
+    }
+
+    async fn from_flags(flags: &Flags, logger: &'static str) -> Result<Global, Failure> {
         if flags.is_on("debug") {
-            FLAGS
-                .iter()
-                .for_each(|flag| eprintln!("{}={}", variable(flag.name), effective_value(flags, flag)));
+            for flag in FLAGS {
+                eprintln!("{}={}", variable(flag.name), effective_value(flags, flag));
+            }
         }
+
         let format = Format::from_flags(flags)?;
         for name in ["cert", "key", "cacert"] {
             if flags.changed(name) && flags.text(name).is_empty() {
                 return Err(Failure::args(format!("empty string is passed to --{name} option")));
             }
         }
+
         let limit = |name: &str, default: usize| match usize::try_from(flags.int(name)) {
             Ok(0) | Err(_) => default,
             Ok(bytes) => bytes,
@@ -101,6 +113,7 @@ impl Global {
             on_connection: Some(on_connection(flags, logger, &connections::CLUSTER)),
             ..defaults
         };
+
         let style = Style { format, hex: flags.is_on("hex"), value_only: false, decode: false };
         Ok(Global { style, options, command_timeout: flags.duration("command-timeout") })
     }
@@ -188,7 +201,12 @@ fn foreign_secrets(flags: &Flags) -> &'static [&'static str] {
 }
 
 /// Gives the flags that are not set the values of their variables.
-pub fn from_environment(flags: &mut Flags, is_watch: bool) -> Result<(), Failure> {
+pub fn from_environment(flags: &mut Flags) -> Result<(), Failure> {
+    read_environment(flags, &[])
+}
+
+/// Fills the flags, and warns about each `ETCDCTL_` variable that neither has a flag nor is among `command_variables`.
+fn read_environment(flags: &mut Flags, command_variables: &[&str]) -> Result<(), Failure> {
     let discarded = foreign_secrets(flags);
     for flag in FLAGS.iter().filter(|flag| !discarded.contains(&flag.name)) {
         fill(flags, flag)?;
@@ -197,7 +215,7 @@ pub fn from_environment(flags: &mut Flags, is_watch: bool) -> Result<(), Failure
     let names = std::env::vars_os().map(|(name, _)| name.to_string_lossy().into_owned());
     for name in names.filter(|name| name.starts_with(PREFIX)) {
         let known = FLAGS.iter().any(|flag| variable(flag.name) == name);
-        let known = known || is_watch && WATCH_VARIABLES.contains(&name.as_str());
+        let known = known || command_variables.contains(&name.as_str());
         // Scripts for etcd 3.5 select the only API that is left, and some of them parse stderr.
         let selects_v3 = name == "ETCDCTL_API" && std::env::var_os(&name).is_some_and(|value| value == "3");
         if !known && !selects_v3 {
@@ -288,7 +306,8 @@ fn tls_files(flags: &Flags, prefix: &str) -> Option<ClientFiles> {
 /// Returns the name and the password of a user. Prompts for the password if the flags lack it. As in etcd's client,
 /// there is no login with an empty name or password.
 pub fn user(flags: &Flags, prefix: &str, question: &str) -> Result<Option<(String, String)>, Failure> {
-    let (user, password) = (flags.text(&format!("{prefix}user")), flags.text(&format!("{prefix}password")));
+    let user = flags.text(&format!("{prefix}user"));
+    let password = flags.text(&format!("{prefix}password"));
     let (name, password) = match (user.split_once(':'), password) {
         (_, password) if !password.is_empty() => (user, password.to_owned()),
         (Some((name, password)), _) => (name, password.to_owned()),

@@ -128,7 +128,8 @@ pub fn of_usage(invalid: &Invalid) -> Option<&'static str> {
 /// Names the variables of etcdctl in which a file has left quotes or a carriage return.
 pub fn of_variables() -> impl Iterator<Item = String> {
     std::env::vars_os().filter_map(|(name, value)| {
-        let (name, value) = (name.into_string().ok()?, value.to_string_lossy().into_owned());
+        let name = name.into_string().ok()?;
+        let value = value.to_string_lossy().into_owned();
         let is_quoted = ['"', '\''].iter().any(|quote| value.starts_with(*quote) && value.ends_with(*quote));
         let what = if is_quoted { "quotes" } else { value.ends_with('\r').then_some("a carriage return")? };
         let name = cli::printable(name.strip_prefix("ETCDCTL_")?);

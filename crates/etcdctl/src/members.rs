@@ -14,6 +14,9 @@ use crate::global::Global;
 /// Rates over a shorter interval would be too inaccurate.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
+/// The default timeout of the requests for a sample.
+const SAMPLE_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// The default time of the commands that must answer within three seconds, from the start of the process to its end.
 const ANSWER_TIME: Duration = Duration::from_millis(2700);
 /// The share of that time for a login, which waits in vain if the cluster has no leader.
@@ -40,20 +43,20 @@ pub fn interval(flags: &Flags) -> Result<Duration, Failure> {
 
 /// Returns the timeout of requests for samples. Its default is short, because an unresponsive member delays each update.
 pub fn sample_timeout(flags: &Flags) -> Duration {
-    if flags.changed("command-timeout") { flags.duration("command-timeout") } else { Duration::from_secs(2) }
+    if flags.changed("command-timeout") { flags.duration("command-timeout") } else { SAMPLE_TIMEOUT }
 }
 
 /// Connects without logging failed attempts. If the cluster cannot check the user's password, for example without a
 /// leader, connects without a user and returns the reason.
 pub async fn connect(call: &mut Call) -> Result<(Client, Option<String>), Failure> {
-    let global = Global::resolve(&mut call.flags, "client", false).await?;
+    let global = Global::resolve(&mut call.flags, "client").await?;
     let (client, login_error) = log_in(global.options, None).await?;
     Ok((client.with_timeout(Some(global.command_timeout)), login_error))
 }
 
 /// Like [`connect`], with one deadline for all calls to all members.
 pub async fn connect_with_deadline(call: &mut Call) -> Result<(Client, Option<String>), Failure> {
-    let global = Global::resolve(&mut call.flags, "client", false).await?;
+    let global = Global::resolve(&mut call.flags, "client").await?;
     let is_given = call.flags.changed("command-timeout");
     let time = if is_given { global.command_timeout } else { ANSWER_TIME };
     let (client, login_error) = log_in(global.options, Instant::now().checked_add(time)).await?;

@@ -23,6 +23,7 @@ impl NewFile {
             let text = format!("could not open {part} (open {part}: {})", golang::io_error(&error));
             Failure { text: Some(text), ..Failure::from(error) }
         };
+
         // Truncated only under the lock, because another process may be writing the file.
         let opened = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&part);
         let file = opened.map_err(failed)?;
@@ -50,7 +51,8 @@ impl NewFile {
     /// Renames the file to `path`. If that fails, the temporary file remains, because its contents are complete.
     pub fn save(mut self) -> Result<(), String> {
         self.is_complete = true;
-        let (part, path) = (&self.part, &self.path);
+        let part = &self.part;
+        let path = &self.path;
         fs::rename(part, path).and_then(|()| sync_parent(path)).map_err(|error| {
             format!("could not rename {part} to {path} (rename {part} {path}: {})", golang::io_error(&error))
         })

@@ -41,6 +41,7 @@ pub fn backup(flags: &mut Flags, dependent: &[&str]) -> Result<Option<Backup>, F
     if flags.changed("snapshot") {
         return Err(Failure::args("give only one of --snapshot and --backup-url"));
     }
+
     backup_defaults::fill(flags, BACKUP_KEY_FILE.name, backup_defaults::KEY_FILE)?;
     backup_defaults::fill(flags, BACKUP_CLOUD_METADATA.name, backup_defaults::CLOUD_METADATA)?;
     let access = vec![

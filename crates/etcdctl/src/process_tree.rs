@@ -25,10 +25,11 @@ pub async fn terminate(child: &mut Child, inherited: &[i32]) -> io::Result<()> {
     // A shell may start its next command just before its signal arrives. That orphan then becomes a child of this process.
     #[cfg(target_os = "linux")]
     let _ = rustix::process::set_child_subreaper(Some(rustix::process::getpid()));
+
     let deadline = Instant::now() + GRACE_PERIOD;
     let mut tree = living_tree(child, inherited)?;
     let mut signaled = BTreeSet::from_iter(tree.keys().copied());
-    signaled.iter().for_each(|pid| send(*pid, Signal::TERM));
+    send_all(&signaled, Signal::TERM);
 
     while !tree.is_empty() && Instant::now() < deadline {
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -40,7 +41,10 @@ pub async fn terminate(child: &mut Child, inherited: &[i32]) -> io::Result<()> {
             }
         }
     }
-    tree.keys().for_each(|pid| send(*pid, Signal::KILL));
+
+    for pid in tree.keys() {
+        send(*pid, Signal::KILL);
+    }
     child.wait().await.map(drop)
 }
 
@@ -62,15 +66,14 @@ pub fn others_with_variable(variable: &[u8]) -> BTreeSet<i32> {
 pub fn terminate_orphans(pids: BTreeSet<i32>, grace_period: Duration) {
     let deadline = Instant::now() + grace_period;
     let mut tree = freeze(pids);
-    for signal in [Signal::TERM, Signal::CONT] {
-        tree.iter().for_each(|pid| send(*pid, signal));
-    }
+    send_all(&tree, Signal::TERM);
+    send_all(&tree, Signal::CONT);
 
     while !tree.is_empty() && Instant::now() < deadline {
         std::thread::sleep(POLL_INTERVAL);
         tree = living_with_descendants(&tree);
     }
-    freeze(tree).iter().for_each(|pid| send(*pid, Signal::KILL));
+    send_all(&freeze(tree), Signal::KILL);
 }
 
 /// Stops processes and their descendants, and returns them all. A running process could start a child just before it ends,
@@ -83,7 +86,9 @@ fn freeze(roots: BTreeSet<i32>) -> BTreeSet<i32> {
         if tree.is_subset(&frozen) {
             return tree;
         }
-        tree.difference(&frozen).for_each(|pid| send(*pid, Signal::STOP));
+        for pid in tree.difference(&frozen) {
+            send(*pid, Signal::STOP);
+        }
         frozen.extend(&tree);
     }
 }
@@ -106,6 +111,12 @@ fn living_with_descendants(roots: &BTreeSet<i32>) -> BTreeSet<i32> {
 
 fn own_pid() -> i32 {
     std::process::id().cast_signed()
+}
+
+fn send_all(pids: &BTreeSet<i32>, signal: Signal) {
+    for pid in pids {
+        send(*pid, signal);
+    }
 }
 
 fn send(pid: i32, signal: Signal) {
@@ -136,7 +147,10 @@ fn living_processes() -> Vec<(i32, i32)> {
         // The format is `PID (NAME) STATE PARENT ...`, and the name may contain anything.
         let stat = String::from_utf8_lossy(&stat);
         let mut fields = stat.rsplit_once(')')?.1.split_whitespace();
-        fields.next().filter(|state| *state != "Z")?;
+        let is_zombie = fields.next()? == "Z";
+        if is_zombie {
+            return None;
+        }
         Some((pid, fields.next()?.parse().ok()?))
     };
     fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(describe).collect()

@@ -22,14 +22,14 @@ pub trait Live {
 }
 
 pub fn is_quit(key: KeyEvent) -> bool {
-    matches!(key.code, KeyCode::Char('q') | KeyCode::Esc)
-        || key.code == KeyCode::Char('c') && key.modifiers.contains(KeyModifiers::CONTROL)
+    let is_ctrl_c = key.code == KeyCode::Char('c') && key.modifiers.contains(KeyModifiers::CONTROL);
+    is_ctrl_c || matches!(key.code, KeyCode::Char('q') | KeyCode::Esc)
 }
 
 /// Updates the screen until the user quits.
 pub async fn run<L: Live>(screen: &mut L, samples: mpsc::Receiver<L::Sample>) -> Result<(), Failure> {
     let result = match ratatui::try_init() {
-        // That terminal writes to std's stdout, which fails if it is non-blocking.
+        // The terminal that ratatui returns is not used. It writes to std's stdout, which fails if that is non-blocking.
         Ok(_) => update(screen, samples).await,
         Err(error) => Err(error.into()),
     };
@@ -43,6 +43,7 @@ async fn update<L: Live>(screen: &mut L, mut samples: mpsc::Receiver<L::Sample>)
     let mut hung_up = signal(SignalKind::hangup())?;
     let mut interrupted = signal(SignalKind::interrupt())?;
     cli::signals::take_over();
+
     let mut events = events();
     while !screen.is_done() {
         terminal.draw(|frame| screen.draw(frame))?;

@@ -12,7 +12,8 @@ pub struct Signals {
 
 impl Signals {
     pub fn new() -> std::io::Result<Signals> {
-        let (interrupt, terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+        let interrupt = signal(SignalKind::interrupt())?;
+        let terminate = signal(SignalKind::terminate())?;
         cli::signals::take_over();
         Ok(Signals { interrupt, terminate, hangup: None })
     }

@@ -30,6 +30,7 @@ async fn disarm(mut call: Call) -> Result<(), Failure> {
     if !call.args.is_empty() {
         return Err(Failure::args("alarm disarm command accepts no arguments"));
     }
+
     let session = call.session().await?;
     let active = session.client.alarm(AlarmRequest::default()).await?;
     // The result combines several responses, so it has no header.
@@ -39,6 +40,7 @@ async fn disarm(mut call: Call) -> Result<(), Failure> {
         let request = AlarmRequest { action, member_id: alarm.member_id, alarm: alarm.alarm };
         cleared.alarms.extend(session.client.alarm(request).await?.alarms);
     }
+
     session.show(&Output::Alarms(&cleared))
 }
 

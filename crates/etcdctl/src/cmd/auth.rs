@@ -37,6 +37,8 @@ static STATUS: Command = Command {
     ..DEFAULTS
 };
 
+const ROOT_LACKS_ROLE: &str = "etcdserver: root user does not have root role";
+
 fn no_arguments(call: &Call, command: &str) -> Result<(), Failure> {
     if call.args.is_empty() {
         return Ok(());
@@ -47,17 +49,17 @@ fn no_arguments(call: &Call, command: &str) -> Result<(), Failure> {
 async fn enable(mut call: Call) -> Result<(), Failure> {
     no_arguments(&call, "enable")?;
     let session = call.session().await?;
+
     loop {
         match session.client.auth_enable(AuthEnableRequest {}).await {
             Ok(_) => break,
-            Err(Error::Server(status))
-                if status.message() == "etcdserver: root user does not have root role" =>
-            {
+            Err(Error::Server(status)) if status.message() == ROOT_LACKS_ROLE => {
                 grant_root_role(&session.client).await?;
             }
             Err(error) => return Err(error.into()),
         }
     }
+
     println!("Authentication Enabled");
     Ok(())
 }

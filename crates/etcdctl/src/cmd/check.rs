@@ -85,10 +85,14 @@ async fn perf(mut call: Call) -> Result<(), Failure> {
     let session = call.waiting_session().await?;
     let prefix = Bytes::from(call.flags.text("prefix").to_owned());
     check_unused(&session, &prefix, "'").await?;
+
     let report = write(&session, load, &prefix).await;
     clean_up(&call, &session, &prefix).await?;
+
     let (lines, passed) = report.verdict(load);
-    lines.iter().for_each(|line| println!("{line}"));
+    for line in lines {
+        println!("{line}");
+    }
     println!("{}", if passed { "PASS" } else { "FAIL" });
     if passed { Ok(()) } else { Err(Failure::silent(code::GENERAL)) }
 }
@@ -116,11 +120,13 @@ async fn clean_up(call: &Call, session: &Session, prefix: &Bytes) -> Result<(), 
         .delete_range(DeleteRangeRequest { key, range_end, ..DeleteRangeRequest::default() })
         .await?;
     let revision = deleted.header.map_or(0, |header| header.revision);
+
     if call.flags.is_on("auto-compact") {
         println!("Compacting with revision {revision}");
         no_timeout.compact(CompactionRequest { revision, physical: true }).await?;
         println!("Compacted with revision {revision}");
     }
+
     if call.flags.is_on("auto-defrag") {
         for endpoint in session.client.endpoints() {
             let quoted = golang::quote(endpoint.as_bytes());
@@ -160,6 +166,7 @@ async fn write(session: &Session, load: Load, prefix: &Bytes) -> Report {
     for number in 0..load.clients {
         clients.spawn(run_client(session.client.clone(), load, number, prefix.clone(), start));
     }
+
     let mut report = Report::default();
     let progress = terminal::progress::steps("writing", DURATION.as_secs());
     let mut second = tokio::time::interval_at((start + SECOND).into(), SECOND);
@@ -173,6 +180,7 @@ async fn write(session: &Session, load: Load, prefix: &Bytes) -> Report {
             },
         }
     }
+
     report.took_s = start.elapsed().as_secs_f64();
     report
 }
@@ -187,6 +195,7 @@ async fn run_client(client: Client, load: Load, number: u32, prefix: Bytes, star
             return report;
         }
         tokio::time::sleep_until((start + due).into()).await;
+
         let request =
             PutRequest { key: key(&prefix, index, KEY_BYTES), value: value.clone(), ..PutRequest::default() };
         let sent = Instant::now();
@@ -218,6 +227,7 @@ impl Report {
     fn verdict(&self, load: Load) -> (Vec<String>, bool) {
         let mut lines = error_lines(&self.errors);
         let mut passed = self.errors.is_empty();
+
         let count = self.latencies_s.len() as f64;
         let throughput = if self.took_s > 0.0 { count / self.took_s } else { 0.0 };
         if throughput >= THROUGHPUT_MIN * f64::from(load.writes_per_second) {
@@ -227,6 +237,7 @@ impl Report {
             passed = false;
             lines.push(format!("FAIL: Throughput too low: {} writes/s", throughput.trunc()));
         }
+
         let slowest = self.latencies_s.iter().copied().fold(0.0, f64::max);
         if slowest > SLOWEST_MAX_S {
             passed = false;
@@ -234,6 +245,7 @@ impl Report {
         } else {
             lines.push(format!("PASS: Slowest request took {slowest:.6}s"));
         }
+
         let mean = if count > 0.0 { self.latencies_s.iter().sum::<f64>() / count } else { 0.0 };
         let squares: f64 = self.latencies_s.iter().map(|latency| (latency - mean).powi(2)).sum();
         let stddev = if count > 0.0 { (squares / count).sqrt() } else { 0.0 };
@@ -243,6 +255,7 @@ impl Report {
         } else {
             lines.push(format!("PASS: Stddev is {stddev:.6}s"));
         }
+
         (lines, passed)
     }
 }

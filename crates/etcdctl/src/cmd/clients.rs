@@ -62,6 +62,7 @@ async fn clients(mut call: Call) -> Result<(), Failure> {
         return Err(Failure::args("clients command accepts no arguments"));
     }
     let is_json = crate::global::is_json(&call.flags)?;
+
     let (client, login_error) = members::connect_with_deadline(&mut call).await?;
     let (targets, list_error) = diagnosis::members::find(&shortened(&client, ANSWER_SHARE)).await;
     let results = join_all(targets.iter().map(|target| ask(&client, target))).await;
@@ -79,14 +80,18 @@ async fn clients(mut call: Call) -> Result<(), Failure> {
         },
         report: result.ok().flatten(),
     }));
+
     if is_json {
         let json = serde_json::json!({"members": members, "list_error": list_error});
         println!("{}", printable(&json.to_string()));
         return Ok(());
     }
+
     let mut lines = lines(&members, &call.flags);
     lines.extend(list_error.map(|error| format!("Other members cannot be listed: {error}.")));
-    lines.iter().for_each(|line| println!("{}", printable(line)));
+    for line in &lines {
+        println!("{}", printable(line));
+    }
     Ok(())
 }
 

@@ -22,6 +22,7 @@ async fn compaction(mut call: Call) -> Result<(), Failure> {
     }
     let revision =
         golang::parse_int(&call.text(0)?, 10).map_err(|error| Failure::new(code::GENERAL, error))?;
+
     let session = call.session().await?;
     // Physical compaction can take longer than the command timeout.
     let physical = call.flags.is_on("physical");

@@ -91,15 +91,18 @@ async fn serve(Call { mut flags, args, .. }: Call) -> Result<(), Failure> {
     if !args.is_empty() {
         return Err(Failure::args("console command accepts no arguments; use --endpoints or --snapshot"));
     }
+
     let is_json = global::is_json(&flags)?;
     let address = listen_address(flags.text("listen"))?;
     let sharing = sharing::from_flags(&flags, address)?;
     let server = listen(&flags, address).await?;
+
     let backup = past::backup(&mut flags, &["since"])?;
     if let Some(backup) = &backup {
         let _progress = terminal::progress::spinner("listing the backup");
         backup.cluster_ids().await?;
     }
+
     let has_backup = backup.is_some();
     let past = Past::new(past::registry(&flags), backup, flags.text("since").to_owned());
     let serve = match sharing {
@@ -114,17 +117,23 @@ async fn serve(Call { mut flags, args, .. }: Call) -> Result<(), Failure> {
             server.run_shared(cluster, past, sharing).boxed_local()
         }
         None => {
-            let source = match flags.changed("snapshot") {
-                true => Source::Snapshot(open_snapshot(&flags).await?),
-                false => Source::Cluster(connect(&mut flags).await?),
+            let source = if flags.changed("snapshot") {
+                Source::Snapshot(open_snapshot(&flags).await?)
+            } else {
+                Source::Cluster(connect(&mut flags).await?)
             };
             announce(&server, &flags, is_json);
             server.run(source, past).boxed_local()
         }
     };
+
     // The first process of a container ignores a signal that it does not handle.
-    let signals = (has_backup || flags.is_on("login")).then(Signals::with_hangup).transpose()?;
-    let Some(mut signals) = signals else { match serve.await {} };
+    let handles_signals = has_backup || flags.is_on("login");
+    if !handles_signals {
+        match serve.await {}
+    }
+    let mut signals = Signals::with_hangup()?;
+
     // Dropping the server removes the files of a replay.
     tokio::select! {
         never = serve => match never {},
@@ -182,7 +191,10 @@ async fn listen(flags: &Flags, address: SocketAddr) -> Result<Server, Failure> {
 
 fn listen_address(text: &str) -> Result<SocketAddr, Failure> {
     let port = text.strip_prefix("localhost:").or(text.strip_prefix(':')).unwrap_or(text);
-    port.parse().map(|port: u16| (Ipv4Addr::LOCALHOST, port).into()).or_else(|_| text.parse()).map_err(|_| {
+    if let Ok(port) = port.parse::<u16>() {
+        return Ok((Ipv4Addr::LOCALHOST, port).into());
+    }
+    text.parse().map_err(|_| {
         Failure::args(format!("--listen needs an address like 127.0.0.1:2390, not {}", golang::quote(text)))
     })
 }
@@ -203,7 +215,7 @@ async fn open_snapshot(flags: &Flags) -> Result<Snapshot, Failure> {
 /// Fails for wrong files and passwords. A cluster that is down is explained by the page.
 async fn connect(flags: &mut Flags) -> Result<Cluster, Failure> {
     let repeated = global::repeat(flags);
-    let global = Global::resolve(flags, "client", false).await?;
+    let global = Global::resolve(flags, "client").await?;
     let mut options = Options { on_failed_attempt: None, ..global.options };
     if !flags.changed("max-recv-bytes") {
         options.max_recv_bytes = past::RESPONSE_BYTES_MAX;

@@ -34,6 +34,7 @@ async fn defrag(mut call: Call) -> Result<(), Failure> {
     if call.flags.changed("data-dir") {
         return forward(call, &offline::cmd::defrag::COMMAND, "defrag");
     }
+
     let session = call.session().await?;
     let mut failed = false;
     let mut is_denied = false;
@@ -51,6 +52,7 @@ async fn defrag(mut call: Call) -> Result<(), Failure> {
             }
         }
     }
+
     let hint = is_denied.then_some(crate::hints::ROOT_ONLY);
     if failed { Err(Failure { hint, ..Failure::silent(code::GENERAL) }) } else { Ok(()) }
 }

@@ -48,6 +48,7 @@ pub fn request(flags: &Flags, args: &[Bytes]) -> Result<DeleteRangeRequest, Fail
             return Err(Failure::args(text).with_hint("give a key, or with --prefix the beginning of keys"));
         }
     };
+
     if flags.is_on("prefix") && flags.is_on("from-key") {
         return Err(Failure::args("`--prefix` and `--from-key` cannot be set at the same time, choose one"));
     }
@@ -55,6 +56,7 @@ pub fn request(flags: &Flags, args: &[Bytes]) -> Result<DeleteRangeRequest, Fail
         let text = "too many arguments, only accept one argument when `--prefix` or `--from-key` is set";
         return Err(Failure::args(text));
     }
+
     if let Some(end) = end.filter(|_| !flags.is_on("range")) {
         eprintln!(
             "Warning: Keys between {} and {} will be deleted. Please interrupt the command within next 2 seconds to \
@@ -64,6 +66,7 @@ pub fn request(flags: &Flags, args: &[Bytes]) -> Result<DeleteRangeRequest, Fail
         );
         std::thread::sleep(RANGE_DELAY);
     }
+
     let (key, range_end) = match end {
         _ if flags.is_on("prefix") => client::range::prefix(key),
         _ if flags.is_on("from-key") => client::range::from_key(key),

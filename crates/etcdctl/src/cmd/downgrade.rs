@@ -38,15 +38,14 @@ static CANCEL: Command = Command {
 };
 
 async fn downgrade(mut call: Call, action: DowngradeAction, name: &str) -> Result<(), Failure> {
-    if action != DowngradeAction::Cancel {
-        match call.args.len() {
-            0 => return Err(Failure::args("TARGET_VERSION not provided")),
-            1 if call.args[0].is_empty() => return Err(Failure::args("target version not provided")),
-            1 => {}
-            _ => return Err(Failure::args("too many arguments")),
-        }
-    }
-    let version = if action == DowngradeAction::Cancel { String::new() } else { call.text(0)? };
+    let version = match (action, &call.args[..]) {
+        (DowngradeAction::Cancel, _) => String::new(),
+        (_, []) => return Err(Failure::args("TARGET_VERSION not provided")),
+        (_, [version]) if version.is_empty() => return Err(Failure::args("target version not provided")),
+        (_, [_]) => call.text(0)?,
+        _ => return Err(Failure::args("too many arguments")),
+    };
+
     let session = call.session().await?;
     let response = session.client.downgrade(DowngradeRequest { action: action.into(), version }).await?;
     session.show(&Output::Downgrade { action: name, response: &response })

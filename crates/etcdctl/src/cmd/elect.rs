@@ -30,12 +30,14 @@ async fn elect(mut call: Call) -> Result<(), Failure> {
         let text = "elect takes one election name argument and an optional proposal argument";
         return Err(Failure::args(text));
     }
+
     let listen = call.flags.is_on("listen");
     match call.args.len() {
         1 if !listen => return Err(Failure::args("no proposal argument but -l not set")),
         2 if listen => return Err(Failure::args("proposal given but -l is set")),
         _ => {}
     }
+
     let connection = call.waiting_session().await?;
     if listen {
         let mut signals = Signals::new()?;
@@ -77,6 +79,7 @@ async fn observe(connection: &call::Session, name: &[u8]) -> Result<(), Failure>
             sort_target: SortTarget::Create.into(),
             ..RangeRequest::default()
         };
+
         let response = client.range(oldest).await?;
         let revision = response.header.unwrap_or_default().revision;
         let leader = response.kvs.first().map(|kv| (kv.key.clone(), kv.mod_revision));
@@ -85,6 +88,7 @@ async fn observe(connection: &call::Session, name: &[u8]) -> Result<(), Failure>
             cli::output::check()?;
         }
         last_leader = leader;
+
         let request = WatchCreateRequest {
             key: key.clone(),
             range_end: range_end.clone(),

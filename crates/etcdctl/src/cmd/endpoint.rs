@@ -70,11 +70,13 @@ pub async fn endpoints(call: &Call, session: &Session) -> Result<Vec<String>, Fa
 }
 
 async fn health(mut call: Call) -> Result<(), Failure> {
-    let session = match call.session_as("client", false).await {
+    let session = match call.session_as("client").await {
         Ok(session) => session,
         // If authentication fails, all endpoints are reported as unhealthy.
         Err(failure) if failure.code == code::CONNECTION && !call.flags.is_on("cluster") => {
-            connections::explain(&failure).iter().for_each(|line| eprintln!("{line}"));
+            for line in connections::explain(&failure) {
+                eprintln!("{line}");
+            }
             CLUSTER.forget();
             let error = failure.text.unwrap_or_default();
             for endpoint in call.flags.list("endpoints") {
@@ -84,6 +86,7 @@ async fn health(mut call: Call) -> Result<(), Failure> {
         }
         Err(failure) => return Err(failure),
     };
+
     let endpoints = endpoints(&call, &session).await?;
     let mut probes = tokio::task::JoinSet::new();
     for endpoint in endpoints {
@@ -94,6 +97,7 @@ async fn health(mut call: Call) -> Result<(), Failure> {
     while let Some(probed) = probes.join_next().await {
         all.push(probed.map_err(|panic| Failure::new(code::GENERAL, panic))?);
     }
+
     session.show(&Output::Health(&all))?;
     if all.iter().all(|health| health.error.is_empty()) {
         Ok(())

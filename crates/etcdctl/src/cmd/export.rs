@@ -82,6 +82,7 @@ async fn write(state: &State, prefix: &[u8]) -> Result<Counts, Failure> {
     let mut neighbours = Neighbours::default();
     let mut bar = None;
     let mut text = Vec::new();
+
     while let Some(page) = scan.next(state).await.map_err(explain)? {
         for kv in &page {
             if kv.lease == 0 {
@@ -100,10 +101,13 @@ async fn write(state: &State, prefix: &[u8]) -> Result<Counts, Failure> {
             bar.get_or_insert_with(|| terminal::progress::steps("exporting", total)).add(page.len() as u64);
         }
     }
+
     encoder.finish(&mut text);
     flush(&mut text)?;
     drop(bar);
-    neighbours.warning(prefix).iter().for_each(|warning| eprintln!("Warning: {warning}"));
+    if let Some(warning) = neighbours.warning(prefix) {
+        eprintln!("Warning: {warning}");
+    }
     Ok(counts)
 }
 

@@ -57,6 +57,7 @@ async fn get(mut call: Call) -> Result<(), Failure> {
     } else {
         session.client.range(request).await?
     };
+
     if call.flags.is_on("count-only") && session.style.format != Format::Fields {
         return Err(Failure::args("--count-only is only for `--write-out=fields`"));
     }
@@ -110,6 +111,7 @@ pub fn request(flags: &Flags, args: &[Bytes]) -> Result<RangeRequest, Failure> {
         )
         .with_hint("give a key; all keys are --prefix \"\", and 'etcdctl ls' lists them by folder"));
     };
+
     if flags.is_on("prefix") && flags.is_on("from-key") {
         return Err(Failure::args("`--prefix` and `--from-key` cannot be set at the same time, choose one"));
     }
@@ -122,6 +124,7 @@ pub fn request(flags: &Flags, args: &[Bytes]) -> Result<RangeRequest, Failure> {
         let text = "too many arguments, only accept one argument when `--prefix` or `--from-key` is set";
         return Err(Failure::args(text));
     }
+
     let (key, range_end) = match args.get(1) {
         _ if flags.is_on("prefix") => client::range::prefix(key),
         _ if flags.is_on("from-key") => client::range::from_key(key),
@@ -148,7 +151,8 @@ pub fn request(flags: &Flags, args: &[Bytes]) -> Result<RangeRequest, Failure> {
 }
 
 fn sorting(flags: &Flags) -> Result<(SortOrder, SortTarget), Failure> {
-    let (order, target) = (flags.text("order"), flags.text("sort-by"));
+    let order = flags.text("order");
+    let target = flags.text("sort-by");
     let bad = |what: &str, text: &str| Failure::new(code::BAD_FEATURE, format!("bad sort {what} {text}"));
     let sort_order = match order.to_uppercase().as_str() {
         "" => SortOrder::None,
@@ -170,7 +174,8 @@ fn sorting(flags: &Flags) -> Result<(SortOrder, SortTarget), Failure> {
 }
 
 fn bounds(flags: &Flags, flag: &str, name: &str) -> Result<(i64, i64), Failure> {
-    let (min, max) = (flags.int(&format!("min-{flag}-rev")), flags.int(&format!("max-{flag}-rev")));
+    let min = flags.int(&format!("min-{flag}-rev"));
+    let max = flags.int(&format!("max-{flag}-rev"));
     if max != 0 && min > max {
         let text = format!("getMin{name}Rev(={min}) > getMax{name}Rev(={max})");
         return Err(Failure::new(code::BAD_FEATURE, text));

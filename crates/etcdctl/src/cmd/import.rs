@@ -81,7 +81,9 @@ async fn run(mut call: Call) -> Result<(), Failure> {
             .await
             .map_err(|error| with_note(explain(error), "The import would fail."));
     }
-    plan.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
+    for warning in &plan.warnings {
+        eprintln!("Warning: {warning}");
+    }
 
     let mut outcome = Outcome::default();
     if !is_dry_run && has_writes {
@@ -134,6 +136,7 @@ fn read(Call { flags, args, .. }: &Call, options: &DumpOptions) -> Result<Dump, 
         }
         _ => return Err(Failure::args("import command needs one file, or - for stdin")),
     };
+
     let (name, result) = if path == b"-" {
         if would_prompt(flags)? {
             return Err(Failure::args(
@@ -147,6 +150,7 @@ fn read(Call { flags, args, .. }: &Call, options: &DumpOptions) -> Result<Dump, 
         let _progress = terminal::progress::spinner("checking");
         (golang::quote(path), file.and_then(|mut file| Dump::parse(&mut file, options)))
     };
+
     result.map_err(|error| match error {
         DumpError::Read(error) => {
             Failure::args(format!("cannot read {name}: {}; give a readable file", golang::io_error(&error)))
@@ -158,7 +162,7 @@ fn read(Call { flags, args, .. }: &Call, options: &DumpOptions) -> Result<Dump, 
 /// Returns whether connecting would ask for a password.
 pub fn would_prompt(flags: &Flags) -> Result<bool, Failure> {
     let mut flags = flags.clone();
-    global::from_environment(&mut flags, false)?;
+    global::from_environment(&mut flags)?;
     let user = flags.text("user");
     let has_secret = ["password", "auth-jwt-token"].iter().any(|name| !flags.text(name).is_empty());
     Ok(!user.is_empty() && !user.contains(':') && !has_secret)
@@ -266,7 +270,9 @@ fn print_lists(plan: &Plan, flags: &Flags) {
     for ((verb, skip), steps) in lists {
         let reason = skip.map(|skip| format!(" ({})", explanation(skip))).unwrap_or_default();
         println!("{verb} {}{reason}:", count_keys(steps.len()));
-        steps.iter().take(limit).for_each(|step| println!("  {}", Key(step.key.clone())));
+        for step in steps.iter().take(limit) {
+            println!("  {}", Key(step.key.clone()));
+        }
         if steps.len() > limit {
             println!("  and {} more; --show=0 lists all", steps.len() - limit);
         }

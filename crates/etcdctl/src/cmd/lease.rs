@@ -69,6 +69,7 @@ async fn grant(mut call: Call) -> Result<(), Failure> {
     let ttl = golang::parse_int(&call.text(0)?, 10).map_err(|error| {
         Failure::args(format!("bad TTL ({error})")).with_hint("give the time in seconds, without a unit")
     })?;
+
     let session = call.session().await?;
     let granted = session.client.lease_grant(LeaseGrantRequest { ttl, id: 0 }).await;
     let response =
@@ -112,12 +113,15 @@ async fn keep_alive(mut call: Call) -> Result<(), Failure> {
         }
         return session.show(&Output::LeaseKeepAlive(&response));
     }
+
     let mut renewals = session.client.lease_keep_alive(id);
     while let Some(response) = renewals.next().await.map_err(failed)? {
         session.show(&Output::LeaseKeepAlive(&response))?;
     }
     // The renewals also end if no server responds.
-    CLUSTER.causes("").iter().for_each(|line| eprintln!("{line}"));
+    for line in CLUSTER.causes("") {
+        eprintln!("{line}");
+    }
     if session.style.format == Format::Simple {
         println!("lease {id:016x} expired or revoked.");
     }

@@ -22,6 +22,7 @@ use crate::{help, log, process_tree};
 const FALLBACK_TTL_SECONDS: i64 = 60;
 /// Exit code if the child process was killed by a signal.
 const KILLED: i32 = 255;
+/// The error of a member for a lease that has ended. It is protocol.
 const LEASE_NOT_FOUND: &str = "etcdserver: requested lease not found";
 
 pub static COMMAND: Command = Command {
@@ -55,9 +56,11 @@ async fn lock(mut call: Call) -> Result<(), Failure> {
     if call.args.is_empty() {
         return Err(Failure::args("lock takes a lock name argument and an optional command to execute"));
     }
+
     let connection = call.waiting_session().await?;
     let ttl_s = ttl(&call);
     let session = Session::open(&connection.client, ttl_s).await?;
+
     let holding = async {
         let mut contender = Contender {
             session: &session,
@@ -84,6 +87,7 @@ async fn lock(mut call: Call) -> Result<(), Failure> {
             }
         }
     };
+
     let outcome = holding.await;
     outcome.and(close(&connection, session).await)
 }
@@ -132,12 +136,14 @@ pub async fn close(connection: &call::Session, session: Session) -> Result<(), F
         let _ = tokio::time::timeout(connection.command_timeout, session.close()).await;
         return Ok(());
     }
-    // Signals that have arrived before do not count.
+
+    // A new listener ignores the signals that have arrived earlier.
     let mut signals = Signals::new()?;
     tokio::select! {
         closed = session.close() => match closed {
-            Err(error) if error.to_string() != LEASE_NOT_FOUND => Err(error.into()),
-            _ => Ok(()),
+            Err(client::Error::Server(status)) if status.message() == LEASE_NOT_FOUND => Ok(()),
+            Err(error) => Err(error.into()),
+            Ok(()) => Ok(()),
         },
         () = signals.next() => Err(Failure::new(code::GENERAL, "context canceled")),
     }
@@ -160,7 +166,8 @@ fn ttl(call: &Call) -> i64 {
 async fn lease_ended(client: &Client, session: &Session, own_key: &QueueKey) -> &'static str {
     // The next renewal would show a revocation only after a third of the TTL. A command may also delete the key itself.
     let is_gone = async {
-        let (key, start_revision) = (own_key.key.clone(), own_key.revision + 1);
+        let key = own_key.key.clone();
+        let start_revision = own_key.revision + 1;
         let mut changes =
             client.watch(WatchCreateRequest { key, start_revision, ..WatchCreateRequest::default() });
         while let Ok(Some(_)) = changes.next().await {
@@ -195,6 +202,7 @@ async fn run(
     process
         .env(KEY_VARIABLE, OsStr::from_bytes(&own_key.key))
         .env("ETCD_LOCK_REV", header.revision.to_string());
+
     let mut spared = process_tree::children();
     spared.extend(watchdog.as_deref().and_then(Watchdog::pid));
     let mut process = cli::file_limit::with_inherited(|| process.spawn())
@@ -218,8 +226,9 @@ async fn run(
             return Err(Failure::new(code::GENERAL, "session expired"));
         }
     };
-    match status.success() {
-        true => Ok(()),
-        false => Err(Failure::new(status.code().unwrap_or(KILLED), exit_text(status))),
+    if status.success() {
+        Ok(())
+    } else {
+        Err(Failure::new(status.code().unwrap_or(KILLED), exit_text(status)))
     }
 }

@@ -148,8 +148,10 @@ async fn open(state: &State, prefix: &[u8], is_recursive: bool) -> Result<(Listi
         // A permission for `app/` includes neither the key `app` nor the other keys that begin with it.
         Err(error) if error.is_denied() => {}
         Err(error) => return Err(error),
+        // There is no such folder, so the argument is a plain prefix.
         Ok(_) if page.is_empty() => listing = Listing::new(prefix, is_recursive),
         Ok(0) => {}
+        // A key has the name of the folder.
         Ok(_) => page.insert(0, Child { key, is_folder: false, count: Some(1) }),
     }
     Ok((listing, page))

@@ -7,7 +7,7 @@ use std::mem::take;
 use std::time::Duration;
 
 use bytes::Bytes;
-use client::{Client, Error, Watcher, range};
+use client::{Client, Error, ErrorKind, Watcher, range};
 use prost::Message;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{
@@ -68,8 +68,9 @@ async fn make_mirror(mut call: Call) -> Result<(), Failure> {
         return Err(Failure::args("make-mirror takes one destination argument"));
     }
     // Scripts give the password of the destination before that of the source.
+
     let user = global::user(&call.flags, "dest-", "Destination Password: ")?;
-    let global = Global::resolve(&mut call.flags, "etcd-client", false).await?;
+    let global = Global::resolve(&mut call.flags, "etcd-client").await?;
     let destination = connect(global.destination(&call.flags, call.text(0)?, user)).await?;
     let source = connect(global.options).await?;
     let mirror = Mirror::new(source.with_timeout(None), destination.with_timeout(None), &call.flags)?;
@@ -103,10 +104,7 @@ enum Stop {
 
 impl From<Error> for Stop {
     fn from(error: Error) -> Stop {
-        match error.to_string() == COMPACTED {
-            true => Stop::Compacted,
-            false => Stop::Failed(error.into()),
-        }
+        if error.kind() == ErrorKind::Compacted { Stop::Compacted } else { Stop::Failed(error.into()) }
     }
 }
 
@@ -171,6 +169,7 @@ impl Mirror {
         if self.revision.get() == 0 {
             self.revision.set(self.copy().await?);
         }
+
         let (key, range_end) = range::prefix(&self.prefix);
         let start_revision = self.revision.get() + 1;
         let watcher =
@@ -178,6 +177,7 @@ impl Mirror {
         let progress = watcher.progress();
         // The copy does not need the version, and the user may lack the permission to read it.
         let version = self.source.status(StatusRequest {}).await.unwrap_or_default().version;
+
         let request_progress = async {
             while reports_progress_correctly(&version) {
                 tokio::time::sleep(PROGRESS_INTERVAL).await;
@@ -203,16 +203,18 @@ impl Mirror {
             if response.events.is_empty() {
                 // A progress notification follows all changes up to its revision.
                 let revision = response.header.map_or(0, |header| header.revision);
-                self.revision.set(revision.max(self.revision.get()));
+                self.advance_to(revision);
             }
-            let (mut ops, mut revision) = (Vec::new(), 0);
+
+            let mut ops = Vec::new();
+            let mut revision = 0;
             for event in response.events {
                 let is_delete = event.r#type() == EventType::Delete;
                 let kv = event.kv.unwrap_or_default();
                 // Each revision becomes one transaction, so that readers never see a part of it.
                 if kv.mod_revision != revision {
                     self.commit(&mut ops).await?;
-                    self.revision.set(revision.max(self.revision.get()));
+                    self.advance_to(revision);
                     revision = kv.mod_revision;
                 } else if ops.len() == self.txn_ops_max {
                     self.commit(&mut ops).await?;
@@ -220,9 +222,14 @@ impl Mirror {
                 ops.push(if is_delete { delete(self.destination_key(&kv.key)) } else { self.put(kv) });
             }
             self.commit(&mut ops).await?;
-            self.revision.set(revision.max(self.revision.get()));
+            self.advance_to(revision);
         }
         Err(Stop::Failed(Failure::new(code::GENERAL, "watch is canceled by the server")))
+    }
+
+    /// Records that all changes up to `revision` are copied.
+    fn advance_to(&self, revision: i64) {
+        self.revision.set(revision.max(self.revision.get()));
     }
 
     /// Copies all keys as of one revision, and returns this revision. With `--resync`, the destination is read too, to
@@ -234,7 +241,9 @@ impl Mirror {
         let mut source = Pages::new(&self.source, &self.prefix, revision);
         let mut destination = Pages::new(&self.destination, &self.new_prefix, 0);
         destination.is_last = !self.resync;
-        let (mut ops, mut bytes) = (Vec::new(), 0);
+
+        let mut ops = Vec::new();
+        let mut bytes = 0;
         loop {
             source.fill().await?;
             destination.fill().await?;
@@ -244,6 +253,7 @@ impl Mirror {
                 (None, Some(_)) => Ordering::Greater,
                 (Some(new), Some(old)) => new.key[self.prefix.len()..].cmp(&old.key[self.new_prefix.len()..]),
             };
+
             let new = if order.is_le() { source.page.pop_front() } else { None };
             let old = if order.is_ge() { destination.page.pop_front() } else { None };
             // A watcher of Kubernetes that resumes after an object misses the others with the same revision.
@@ -254,6 +264,7 @@ impl Mirror {
                 (None, Some(old)) => delete(old.key),
                 (None, None) => continue,
             };
+
             let size = op.encoded_len();
             if is_object || ops.len() == self.txn_ops_max || bytes + size > COPY_TXN_BYTES_MAX {
                 self.commit(&mut ops).await?;
@@ -262,6 +273,7 @@ impl Mirror {
             bytes += size;
             ops.push(op);
         }
+
         self.commit(&mut ops).await?;
         Ok(revision)
     }
@@ -327,6 +339,7 @@ impl Pages<'_> {
             revision: self.revision,
             ..RangeRequest::default()
         };
+
         let response = self.client.range(request).await?;
         if let Some(last) = response.kvs.last() {
             self.key = [&last.key[..], b"\0"].concat().into();

@@ -88,6 +88,7 @@ async fn add(mut call: Call) -> Result<(), Failure> {
             return Err(Failure::args(format!("too many arguments{hints}")));
         }
     }
+
     let name = call.text(0)?;
     let urls = peer_urls(&call)?;
     let session = call.session().await?;
@@ -97,6 +98,7 @@ async fn add(mut call: Call) -> Result<(), Failure> {
     if session.style.format != Format::Simple {
         return Ok(());
     }
+
     let added = response.member.map_or(0, |member| member.id);
     print_settings(&response.members, added, &name, &urls);
     Ok(())
@@ -136,6 +138,7 @@ async fn promote(mut call: Call) -> Result<(), Failure> {
     let given = member_argument(&call)?;
     let session = call.session().await?;
     let id = member_id(&session.client, &given).await?;
+
     // The leader only checks the log of the learner. A firewall may hide the learner, so silence does not stop the promotion.
     let state =
         tokio::time::timeout(session.command_timeout / 2, learner_data_state(&session.client, id)).await;
@@ -150,6 +153,7 @@ async fn promote(mut call: Call) -> Result<(), Failure> {
                     `etcdctl endpoint hashkv --cluster --explain`";
         return Err(Failure::new(code::GENERAL, text));
     }
+
     let response = session.client.member_promote(MemberPromoteRequest { id }).await?;
     session.show(&Output::MemberPromote { id, response: &response })
 }
@@ -186,8 +190,8 @@ fn peer_urls(call: &Call) -> Result<Vec<String>, Failure> {
         "" => return Err(Failure::args("member peer urls not provided").with_hint(PEER_URLS)),
         urls => urls.split(',').map(str::to_owned).collect::<Vec<_>>(),
     };
-    urls.iter()
-        .try_for_each(|url| golang::Url::parse(url).map(drop))
-        .map_err(|text| Failure::new(code::GENERAL, text).with_hint(PEER_URLS))?;
+    for url in &urls {
+        golang::Url::parse(url).map_err(|text| Failure::new(code::GENERAL, text).with_hint(PEER_URLS))?;
+    }
     Ok(urls)
 }

@@ -89,7 +89,7 @@ pub static ROOT: Command = Command {
 /// Executes a command that has moved to `etcdutl`, as etcdctl 3.5 does. `name` is its new name.
 fn forward(mut call: Call, command: &offline::Command, name: &str) -> Result<(), Failure> {
     eprintln!("Deprecated: Use `etcdutl {name}` instead.\n");
-    global::from_environment(&mut call.flags, false)?;
+    global::from_environment(&mut call.flags)?;
     command.run.map_or(Ok(()), |run| run(&call.flags, &call.args))
 }
 

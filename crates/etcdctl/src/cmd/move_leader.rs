@@ -24,6 +24,7 @@ async fn move_leader(mut call: Call) -> Result<(), Failure> {
     let given = call.text(0)?;
     let session = call.session().await?;
     let target = name::resolve(&session.client, &given, |error| error).await?;
+
     let endpoints = session.client.endpoints().to_vec();
     for endpoint in &endpoints {
         // A failure concerns only this endpoint.

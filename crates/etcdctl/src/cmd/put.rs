@@ -51,6 +51,7 @@ pub fn request(flags: &Flags, args: &[Bytes]) -> Result<PutRequest, Failure> {
             args.len()
         )));
     }
+
     let value = match args.get(1) {
         _ if flags.is_on("ignore-value") => Bytes::new(),
         Some(value) => value.clone(),

@@ -106,10 +106,13 @@ async fn grant(mut call: Call) -> Result<(), Failure> {
         let text = "role grant command requires role name, permission type, and key [endkey] as its argument";
         return Err(Failure::args(text));
     }
-    let (role, kind) = (call.text(0)?, call.text(1)?);
+
+    let role = call.text(0)?;
+    let kind = call.text(1)?;
     let perm_type = Type::from_str_name(&kind.to_uppercase())
         .ok_or_else(|| Failure::args(format!("invalid permission type: {kind}")))?;
     let (key, range_end) = range(&call, &call.args[2..])?;
+
     let session = call.waiting_session().await?;
     let perm = Some(Permission { perm_type: perm_type.into(), key, range_end });
     let response = session
@@ -140,7 +143,8 @@ async fn revoke(mut call: Call) -> Result<(), Failure> {
 
 /// Returns the key range of a permission.
 fn range(call: &Call, args: &[Bytes]) -> Result<(Bytes, Bytes), Failure> {
-    let (prefix, from_key) = (call.flags.is_on("prefix"), call.flags.is_on("from-key"));
+    let prefix = call.flags.is_on("prefix");
+    let from_key = call.flags.is_on("from-key");
     // As in etcdctl, an empty key means the first possible one, and an end key has no effect.
     if args[0].is_empty() && !prefix && !from_key {
         return Ok((Bytes::from_static(b"\0"), Bytes::new()));
@@ -152,6 +156,7 @@ fn range(call: &Call, args: &[Bytes]) -> Result<(Bytes, Bytes), Failure> {
         let flag = if prefix { "--prefix" } else { "--from-key" };
         return Err(Failure::args(format!("unexpected endkey argument with {flag} flag")));
     }
+
     Ok(match args.get(1) {
         _ if prefix => client::range::prefix(&args[0]),
         _ if from_key => client::range::from_key(&args[0]),

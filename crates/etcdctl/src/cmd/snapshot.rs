@@ -82,6 +82,7 @@ async fn save(mut call: Call) -> Result<(), Failure> {
             "standard output is a terminal; name a file, and reach a pod with 'kubectl port-forward'",
         ));
     }
+
     let session = call.session().await.map_err(|failure| match failure.code {
         code::CONNECTION => failure.with_code(code::INTERRUPTED),
         _ => failure,
@@ -93,6 +94,7 @@ async fn save(mut call: Call) -> Result<(), Failure> {
     };
     let limit = call.flags.changed("command-timeout").then_some(session.command_timeout);
     let client = client.with_timeout(limit);
+
     let new = (path != STDOUT).then(|| NewFile::create(&path)).transpose();
     let new = new.map_err(|failure| failure.with_code(code::INTERRUPTED))?;
     let fetching = async {
@@ -107,6 +109,7 @@ async fn save(mut call: Call) -> Result<(), Failure> {
             .unwrap_or_else(|_| Err(client::Error::Deadline.to_string())),
         None => fetching.await,
     };
+
     let version = fetched.map_err(|text| Failure::new(code::INTERRUPTED, text))?;
     if path == STDOUT {
         return Ok(());
@@ -127,10 +130,14 @@ async fn healthy_member(client: &Client) -> Result<Client, Failure> {
     let mut checks = FuturesOrdered::from_iter(checks);
     let mut problems = Vec::new();
     let mut healthy = None;
-    while healthy.is_none()
-        && let Some(result) = checks.next().await
-    {
-        healthy = result.map_err(|problem| problems.push(problem)).ok();
+    while let Some(result) = checks.next().await {
+        match result {
+            Ok(member) => {
+                healthy = Some(member);
+                break;
+            }
+            Err(problem) => problems.push(problem),
+        }
     }
     // A later failure does not concern the endpoints that were passed over.
     CLUSTER.forget();
@@ -199,7 +206,10 @@ async fn download(client: &Client, mut output: Output) -> Result<String, String>
     let mut incoming = client.snapshot().await.map_err(|error| error.to_string())?;
     info(Some("client"), "opened snapshot stream; downloading", &[]);
     info(None, "fetching snapshot", &[("endpoint", endpoint)]);
-    let (mut size, mut version, mut progress) = (0, String::new(), None);
+
+    let mut size = 0;
+    let mut version = String::new();
+    let mut progress = None;
     while let Some(piece) = incoming.next().await.map_err(|error| error.to_string())? {
         let len = piece.blob.len() as u64;
         progress
@@ -217,7 +227,8 @@ async fn download(client: &Client, mut output: Output) -> Result<String, String>
     output.finish().map_err(write_error)?;
     hash.check().map_err(|failure| failure.text.unwrap_or_default())?;
 
-    let (size, took) = (golang::size(size), golang::duration(start.elapsed()));
+    let size = golang::size(size);
+    let took = golang::duration(start.elapsed());
     let fields = [("endpoint", endpoint), ("size", &size), ("took", &took), ("etcd-version", &version)];
     info(None, "fetched snapshot", &fields);
     Ok(version)

@@ -83,6 +83,7 @@ fn operation(line: &[u8]) -> Result<RequestOp, Failure> {
     if words.len() < 2 {
         return Err(bad_input_error(format!("invalid txn compare request: {line}")).with_hint(FORM));
     }
+
     let invalid = || bad_input_error(format!("invalid txn request: {line}")).with_hint(FORM);
     let known = match &words[0][..] {
         b"get" => get::FLAGS,
@@ -90,6 +91,7 @@ fn operation(line: &[u8]) -> Result<RequestOp, Failure> {
         b"del" => del::FLAGS,
         _ => return Err(invalid()),
     };
+
     let mut flags = Flags::new(known.iter().chain([&HELP]).collect());
     let args = flags.parse(&words[1..]).map_err(|_| invalid())?;
     let request = match &words[0][..] {
@@ -106,10 +108,12 @@ fn compare(line: &[u8]) -> Result<Compare, Failure> {
     let malformed =
         |note: String| bad_input_error(format!("malformed comparison: {line}{note}")).with_hint(FORM);
     let (target, rest) = line.split_once('(').ok_or_else(|| malformed(String::new()))?;
-    let (target, rest) = (target.trim(), rest.trim_start());
+    let target = target.trim();
+    let rest = rest.trim_start();
     let Some((key, rest)) = parse_quoted(rest) else {
         return Err(malformed(format!("; got {target}(\"\")  \"\"")).with_hint(QUOTES));
     };
+
     let rest = rest.trim_start().strip_prefix(')').ok_or_else(|| malformed(String::new()))?;
     // As in etcdctl, there must be a blank before the operator.
     let rest = if rest.starts_with(char::is_whitespace) { rest.trim_start() } else { "" };
@@ -119,6 +123,7 @@ fn compare(line: &[u8]) -> Result<Compare, Failure> {
             malformed(format!("; got {target}({}) {operator} \"\"", golang::quote(&key))).with_hint(QUOTES)
         );
     };
+
     let result = match operator {
         "=" => CompareResult::Equal,
         "!=" => CompareResult::NotEqual,
@@ -126,6 +131,7 @@ fn compare(line: &[u8]) -> Result<Compare, Failure> {
         ">" => CompareResult::Greater,
         _ => return Err(malformed(format!(" (unknown operator {operator})"))),
     };
+
     let text = String::from_utf8_lossy(&value).into_owned();
     let number = |base| {
         golang::parse_int(&text, base)

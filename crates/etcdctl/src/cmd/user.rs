@@ -92,6 +92,7 @@ async fn add(mut call: Call) -> Result<(), Failure> {
         Some(password) => password,
         None => choose_password(name, call.flags.is_on("interactive"))?,
     };
+
     let session = call.waiting_session().await?;
     let request = AuthUserAddRequest {
         name: name.to_owned(),
@@ -114,6 +115,7 @@ fn choose_password(user: &str, interactive: bool) -> Result<String, Failure> {
         }
         return Ok(password);
     }
+
     let read_password = |question: String| prompt::password(&question, std::io::stdout());
     let first = read_password(format!("Password of {user}: "))?;
     if first.is_empty() {
@@ -167,6 +169,7 @@ async fn passwd(mut call: Call) -> Result<(), Failure> {
         ..Default::default()
     };
     let response = session.client.user_change_password(request).await?;
+
     match password::try_new(&session.client, &name, &password).await {
         NewPassword::Dropped => {
             let step = match name.as_str() {
@@ -192,7 +195,8 @@ async fn grant_role(mut call: Call) -> Result<(), Failure> {
     if call.args.len() != 2 {
         return Err(Failure::args("user grant command requires user name and role name as its argument"));
     }
-    let (user, role) = (call.text(0)?, call.text(1)?);
+    let user = call.text(0)?;
+    let role = call.text(1)?;
     let session = call.waiting_session().await?;
     let request = AuthUserGrantRoleRequest { user: user.clone(), role: role.clone() };
     let response = session.client.user_grant_role(request).await?;
@@ -203,7 +207,8 @@ async fn revoke_role(mut call: Call) -> Result<(), Failure> {
     if call.args.len() != 2 {
         return Err(Failure::args("user revoke-role requires user name and role name as its argument"));
     }
-    let (user, role) = (call.text(0)?, call.text(1)?);
+    let user = call.text(0)?;
+    let role = call.text(1)?;
     let session = call.waiting_session().await?;
     let request = AuthUserRevokeRoleRequest { name: user.clone(), role: role.clone() };
     let response = session.client.user_revoke_role(request).await?;

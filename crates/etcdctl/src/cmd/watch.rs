@@ -24,6 +24,11 @@ use crate::words::words;
 
 const ARGUMENTS: &str = "give one key, or --prefix \"\" for all keys; a command follows after --";
 
+// These signals have the same numbers on all Unix systems.
+const SIGINT: i32 = 2;
+const SIGKILL: i32 = 9;
+const SIGTERM: i32 = 15;
+
 pub static COMMAND: Command = Command {
     usage: "watch [options] [key or prefix] [range_end] [--] [exec-command arg1 arg2 ...]",
     group: help::KEY_VALUE,
@@ -66,13 +71,14 @@ struct Environment {
 async fn watch(mut call: Call) -> Result<(), Failure> {
     let environment = environment()?;
     if call.flags.is_on("interactive") {
-        let mut session = call.session_as("etcd-client", true).await?;
+        let mut session = call.watch_session().await?;
         session.style = session.style.with_decode(&call.flags)?;
         return interactive(&session, &environment).await;
     }
+
     let plan = plan(&call.args, &call.line, &environment)?;
     let request = request(&call.flags, &plan)?;
-    let session = call.session_as("etcd-client", true).await?;
+    let session = call.watch_session().await?;
     let style = session.style.with_decode(&call.flags)?;
     follow(session.client.watch(request), style, &plan.command).await?;
     Err(Failure::new(code::INTERRUPTED, "watch is canceled by the server"))
@@ -98,6 +104,7 @@ fn plan(args: &[Bytes], line: &[Bytes], environment: &Environment) -> Result<Pla
         return Err(Failure::args("bad number of arguments (found separator --, but no commands)")
             .with_hint(ARGUMENTS));
     }
+
     let (keys, command) = args.split_at(args.len().saturating_sub(command_words));
     let command = command.to_vec();
     match keys {
@@ -149,6 +156,7 @@ async fn follow(mut watcher: Watcher, style: Style, command: &[Bytes]) -> Result
             }
             Err(error) => return Err(Failure::new(code::GENERAL, error)),
         };
+
         if let Some(reason) = &reason {
             eprintln!("watch was canceled ({reason})");
         }
@@ -158,6 +166,7 @@ async fn follow(mut watcher: Watcher, style: Style, command: &[Bytes]) -> Result
                 "Hint: older changes are deleted; watch with --rev={oldest}, or get the keys and watch from there"
             );
         }
+
         let header = response.header.unwrap_or_default();
         if !response.canceled && response.events.is_empty() {
             println!("progress notify: {}", header.revision);
@@ -196,6 +205,7 @@ async fn execute(command: &[Bytes], header: &ResponseHeader, event: &Event) -> R
         .env("ETCD_WATCH_EVENT_TYPE", quote(kind.as_bytes()))
         .env("ETCD_WATCH_KEY", quote(&kv.key))
         .env("ETCD_WATCH_VALUE", quote(&kv.value));
+
     let message = match run_child(process).await {
         Ok(status) if status.success() => return Ok(()),
         Ok(status) => exit_text(status),
@@ -223,9 +233,9 @@ pub async fn run_child(mut process: Process) -> std::io::Result<ExitStatus> {
 pub fn exit_text(status: ExitStatus) -> String {
     match (status.code(), status.signal()) {
         (Some(code), _) => format!("exit status {code}"),
-        (None, Some(9)) => "signal: killed".to_owned(),
-        (None, Some(15)) => "signal: terminated".to_owned(),
-        (None, Some(2)) => "signal: interrupt".to_owned(),
+        (None, Some(SIGKILL)) => "signal: killed".to_owned(),
+        (None, Some(SIGTERM)) => "signal: terminated".to_owned(),
+        (None, Some(SIGINT)) => "signal: interrupt".to_owned(),
         (None, signal) => format!("signal: {}", signal.unwrap_or(0)),
     }
 }

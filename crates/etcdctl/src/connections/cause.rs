@@ -39,8 +39,8 @@ pub fn unreachable(url: &str, obstacle: Obstacle, reason: &str, setting: &str) -
 
 /// Returns an addition to the client's own explanation, if the endpoint may be a peer port.
 pub fn wrong_port(url: &str, obstacle: Obstacle) -> Option<String> {
-    let is_suspect = url.ends_with(USUAL_PEER_PORT) || obstacle == Obstacle::NoClientPort;
-    is_suspect.then(|| format!("{url} may be the peer port or the metrics port; {USE_CLIENT_PORT}"))
+    let may_be_wrong = url.ends_with(USUAL_PEER_PORT) || obstacle == Obstacle::NoClientPort;
+    may_be_wrong.then(|| format!("{url} may be the peer port or the metrics port; {USE_CLIENT_PORT}"))
 }
 
 /// Describes a request that has timed out on a working connection. `flag` sets its timeout.

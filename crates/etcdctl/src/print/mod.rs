@@ -158,6 +158,7 @@ fn status_row(status: &EndpointResponse<StatusResponse>) -> Vec<String> {
     let size = |bytes: i64| golang::size(u64::try_from(bytes).unwrap_or(0));
     let unused = (response.db_size - response.db_size_in_use).max(0);
     let percent = unused.saturating_mul(100).checked_div(response.db_size).unwrap_or(0);
+
     vec![
         status.endpoint.clone(),
         format!("{:x}", header.member_id),

@@ -145,7 +145,9 @@ fn time_to_live(response: &LeaseTimeToLiveResponse, keys: bool, out: &mut dyn Wr
     if response.granted_ttl == 0 && response.ttl == -1 {
         return writeln!(out, "lease {:016x} already expired", response.id);
     }
-    let (id, granted, left) = (response.id, response.granted_ttl, response.ttl);
+    let id = response.id;
+    let granted = response.granted_ttl;
+    let left = response.ttl;
     write!(out, "lease {id:016x} granted with TTL({granted}s), remaining({left}s)")?;
     if keys {
         out.write_all(b", attached keys([")?;
@@ -201,7 +203,8 @@ pub fn permissions(role: &str, permissions: &[Permission], out: &mut dyn Write) 
         for permission in permissions {
             let kind = permission.perm_type();
             if kind == section_kind || kind == Type::Readwrite {
-                let (key, end) = (&permission.key[..], &permission.range_end[..]);
+                let key = &permission.key[..];
+                let end = &permission.range_end[..];
                 out.write_all(&[b"\t", &*interval(key, end)].concat())?;
                 if !key.is_empty() && !end.is_empty() && client::range::prefix_end(key) == end {
                     out.write_all(&[b" (prefix ", key, b")"].concat())?;

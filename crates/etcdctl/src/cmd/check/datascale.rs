@@ -31,31 +31,39 @@ pub static COMMAND: Command = Command {
     ..DEFAULTS
 };
 
+/// The numbers of keys and of clients for each value of `--load`.
+const LOADS: [(u32, u32); 4] = [(10_000, 50), (100_000, 200), (1_000_000, 500), (3_000_000, 1000)];
 const KEY_BYTES: usize = 512;
 const VALUE_BYTES: usize = 512;
 const METRIC: &str = "process_resident_memory_bytes";
 
 async fn datascale(mut call: Call) -> Result<(), Failure> {
-    let (keys, clients) =
-        load(call.flags.text("load"), [(10_000, 50), (100_000, 200), (1_000_000, 500), (3_000_000, 1000)])?;
+    let (keys, clients) = load(call.flags.text("load"), LOADS)?;
     let session = call.waiting_session().await?;
     let prefix = Bytes::from(call.flags.text("prefix").to_owned());
     check_unused(&session, &prefix, "").await?;
+
     let before = memory(&session.client, "before").await?;
     println!(
         "Start data scale check for work load [{keys} key-value pairs, {} bytes per key-value, {clients} concurrent \
          clients].",
         KEY_BYTES + VALUE_BYTES
     );
+
     let errors = write(&session.client, &prefix, keys, clients).await;
     let after = memory(&session.client, "after").await;
     // The keys are deleted even if something else has failed.
     clean_up(&call, &session, &prefix).await?;
-    let (errors, after) = (errors?, after?);
+
+    let errors = errors?;
+    let after = after?;
     if !errors.is_empty() {
-        error_lines(&errors).iter().for_each(|line| println!("{line}"));
+        for line in error_lines(&errors) {
+            println!("{line}");
+        }
         return Err(Failure::silent(code::GENERAL));
     }
+
     println!("PASS: Approximate system memory used : {:.2} MB.", (after - before) / f64::from(1 << 20));
     Ok(())
 }
@@ -65,10 +73,15 @@ async fn write(client: &Client, prefix: &Bytes, keys: u32, clients: u32) -> Resu
     let progress = Arc::new(terminal::progress::steps("writing", keys.into()));
     let next = Arc::new(AtomicU32::new(0));
     let value = Bytes::from(vec![b'v'; VALUE_BYTES]);
+
     let mut tasks = tokio::task::JoinSet::new();
     for _ in 0..clients {
-        let (client, prefix, value) = (client.clone(), prefix.clone(), value.clone());
-        let (next, progress) = (next.clone(), progress.clone());
+        let client = client.clone();
+        let prefix = prefix.clone();
+        let value = value.clone();
+        let next = next.clone();
+        let progress = progress.clone();
+
         tasks.spawn(async move {
             let mut errors = Vec::new();
             loop {
@@ -78,14 +91,19 @@ async fn write(client: &Client, prefix: &Bytes, keys: u32, clients: u32) -> Resu
                 }
                 let key = super::key(&prefix, number, KEY_BYTES);
                 let request = PutRequest { key, value: value.clone(), ..PutRequest::default() };
-                errors.extend(client.put(request).await.err().map(|error| error.to_string()));
+                if let Err(error) = client.put(request).await {
+                    errors.push(error.to_string());
+                }
                 progress.add(1);
             }
         });
     }
+
     let mut errors = Errors::new();
     while let Some(task) = tasks.join_next().await {
-        task?.into_iter().for_each(|error| *errors.entry(error).or_default() += 1);
+        for error in task? {
+            *errors.entry(error).or_default() += 1;
+        }
     }
     Ok(errors)
 }

@@ -74,6 +74,7 @@ fn acceptor(flags: &Flags) -> Result<Option<Acceptor>, Failure> {
     if files.cert_file.is_empty() || files.key_file.is_empty() {
         return Err(Failure::args("give both --tls-cert-file and --tls-key-file"));
     }
+
     // Like the peer port, the console speaks only HTTP/1.1.
     let acceptor = Acceptor::new(&files, &Protocols::default(), Role::Peer);
     acceptor.map(Some).map_err(|error| {

@@ -51,11 +51,13 @@ async fn debug(mut call: Call) -> Result<(), Failure> {
     if !call.args.is_empty() {
         return Err(Failure::args("debug command accepts no arguments"));
     }
+
     global::format(&call.flags)?.require(&[Format::Simple])?;
     let interval = members::interval(&call.flags)?;
     let (client, _) = members::connect(&mut call).await?;
     let client = client.with_timeout(Some(members::sample_timeout(&call.flags)));
     let sampler = Sampler::new(client, call.flags.list("metrics-url"), call.flags.is_on("changes"));
+
     let once = call.flags.is_on("once");
     if !once && std::io::stdout().is_terminal() {
         return screen::run(sampler, interval).await;

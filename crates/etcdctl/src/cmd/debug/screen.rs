@@ -16,6 +16,10 @@ use super::view::{CHANGE_HEADINGS, MEMBER_HEADINGS, METHOD_HEADINGS, SLOW_HEADIN
 use crate::failure::Failure;
 use crate::screen::{self, Live};
 
+/// The lines that the borders and the heading add to the rows of a table.
+const TABLE_FRAME_LINES: u16 = 3;
+const TIME_COLUMNS: u16 = 24;
+
 /// Updates the screen until the user quits.
 pub async fn run(sampler: Sampler, interval: Duration) -> Result<(), Failure> {
     let mut screen = Screen { watches_changes: sampler.watches_changes.clone(), ..Screen::default() };
@@ -74,26 +78,30 @@ impl Live for Screen {
             frame.render_widget("Querying all members ...", frame.area());
             return;
         };
-        let members = u16::try_from(view.members.len()).unwrap_or(u16::MAX).saturating_add(3);
+
+        let members = u16::try_from(view.members.len()).unwrap_or(u16::MAX).saturating_add(TABLE_FRAME_LINES);
         let slow_requests = view.members.get(self.selected).map_or(&[][..], |member| &member.slow_requests);
         let slow = match slow_requests.len() {
             0 => 0,
-            count => u16::try_from(count).unwrap_or(u16::MAX).saturating_add(3),
+            count => u16::try_from(count).unwrap_or(u16::MAX).saturating_add(TABLE_FRAME_LINES),
         };
         let areas = [
             Constraint::Length(1),
             Constraint::Max(members),
-            Constraint::Min(3),
+            Constraint::Min(TABLE_FRAME_LINES),
             Constraint::Max(slow),
             Constraint::Length(1),
         ];
         let [head, members, methods, slow, keys] = Layout::vertical(areas).areas(frame.area());
+
         let state = Line::from(view.state.as_str());
         let state = if view.has_alarm { state.red().bold() } else { state };
-        let [left, right] = Layout::horizontal([Constraint::Min(0), Constraint::Length(24)]).areas(head);
+        let [left, right] =
+            Layout::horizontal([Constraint::Min(0), Constraint::Length(TIME_COLUMNS)]).areas(head);
         frame.render_widget(state, left);
         frame.render_widget(Line::from(view.time.as_str()).right_aligned(), right);
         self.draw_members(view, frame, members);
+
         let methods = match &view.changes {
             None => methods,
             Some(changes) => {
@@ -105,10 +113,12 @@ impl Live for Screen {
             }
         };
         self.draw_methods(view, frame, methods);
+
         if !slow_requests.is_empty() {
             let block = Block::bordered().title("Last slow requests");
             frame.render_widget(table(&SLOW_HEADINGS, slow_requests).block(block), slow);
         }
+
         let paused = if self.is_paused { "PAUSED  " } else { "" };
         frame.render_widget(
             Line::from(format!("{paused}q quit  arrows choose a member  c changed keys  p pause")).dim(),

@@ -53,6 +53,7 @@ impl View {
             now.members.iter().flat_map(|member| &member.status).map(|status| status.raft_index).max();
         let members =
             now.members.iter().map(|member| view_of(before_of(member), member, committed.unwrap_or(0)));
+
         let leaders = now.members.iter().filter_map(|member| {
             let status = member.status.as_ref().ok().filter(|status| status.leader == member.id)?;
             Some((status.raft_term, &member.name))
@@ -60,12 +61,14 @@ impl View {
         // A leader that is cut off from the others does not know that they have a new one.
         let leader = leaders.max().map(|(_, name)| name);
         let leader = leader.map_or("no leader".to_owned(), |name| format!("leader {name}"));
+
         let name_of = |id| Some(now.members.iter().find(|member| member.id == id)?.name.clone());
         let alarms = members::alarms(now.members.iter().flat_map(|member| &member.status), name_of);
         let alarm_text = alarms.iter().map(|(alarm, names)| {
             format!(", ALARM {} of {}", alarm_name(*alarm), Vec::from_iter(names.iter().cloned()).join(", "))
         });
         let alarm_text: String = alarm_text.collect();
+
         View {
             time: date(now.time),
             state: leader + if alarm_text.is_empty() { ", no alarms" } else { &alarm_text },
@@ -86,7 +89,9 @@ impl View {
             texts.extend([name, endpoint].into_iter().chain(cells).chain(error));
             texts.extend(methods.iter_mut().chain(slow_requests).flatten());
         }
-        texts.into_iter().for_each(|text| *text = cli::printable(text));
+        for text in texts {
+            *text = cli::printable(text);
+        }
         self
     }
 
@@ -128,6 +133,7 @@ fn view_of(before: Option<&MemberSample>, now: &MemberSample, committed: u64) ->
     let before = before
         .and_then(|before| Some((before.metrics.as_ref().ok()?, (now.time - before.time).as_secs_f64())));
     let methods = before.map_or(Vec::new(), |(before, interval_s)| methods(before, metrics, interval_s));
+
     let (cells, error) = match &now.status {
         Err(error) => (vec!["no reply".to_owned()], Some(format!("no response: {error}"))),
         Ok(status) => {
@@ -137,6 +143,7 @@ fn view_of(before: Option<&MemberSample>, now: &MemberSample, committed: u64) ->
             (cells(now.id, status, metrics, before.map(|(before, _)| before), rate, committed), error)
         }
     };
+
     let cells = [now.name.clone()].into_iter().chain(cells);
     MemberView {
         name: now.name.clone(),
@@ -153,6 +160,7 @@ fn slow_request(request: &SlowRequest) -> Vec<String> {
 }
 
 /// Returns the cells of a member that responds, except for its name.
+#[allow(clippy::cast_precision_loss)] // sizes are far below 2^52
 fn cells(
     id: u64,
     status: &StatusResponse,
@@ -161,15 +169,18 @@ fn cells(
     rate: Option<String>,
     committed: u64,
 ) -> Vec<String> {
-    #[allow(clippy::cast_precision_loss)] // sizes are far below 2^52
-    let (size, used) = (status.db_size as f64, status.db_size_in_use as f64);
+    let size = status.db_size as f64;
+    let used = status.db_size_in_use as f64;
+
     let watchers = metrics.sum("etcd_debugging_mvcc_watcher_total").map(|all| {
         let slow = metrics.sum("etcd_debugging_mvcc_slow_watcher_total").unwrap_or(0.0);
         format_with_subset(all, slow)
     });
+
     let durations = metrics.histogram(LATENCY);
     let new = before.map_or(0.0, |before| durations.since(&before.histogram(LATENCY)).count_above(SLOW_S));
     let slow = (durations.count() > 0.0).then(|| format_with_subset(durations.count_above(SLOW_S), new));
+
     vec![
         members::role(id, status).to_owned(),
         status.raft_term.to_string(),

@@ -11,6 +11,9 @@ use proto::etcdserverpb::MemberListResponse;
 use crate::new_file::NewFile;
 use crate::print::{EndpointResponse, Output, PrintError, Style};
 
+/// Limit on the characters of a member's name in the name of its directory.
+const NAME_CHARS_MAX: usize = 60;
+
 /// Writes the archive. `summary.txt` is its first file.
 pub fn write(mut file: NewFile, summary: &str, report: &Report) -> Result<(), String> {
     let written = write_files(file.file(), summary, report);
@@ -32,9 +35,11 @@ fn write_files(file: impl Write, summary: &str, report: &Report) -> io::Result<(
         header.set_mtime(seconds);
         archive.append_data(&mut header, name, contents.as_bytes())
     };
+
     add("summary.txt", summary.as_bytes())?;
     let members = report.members.iter().map(|member| member.member.clone()).collect();
     add("members.json", &json(&Output::MemberList(&MemberListResponse { header: None, members }))?)?;
+
     for member in &report.members {
         let directory = directory(member);
         match &member.responses {
@@ -48,19 +53,22 @@ fn write_files(file: impl Write, summary: &str, report: &Report) -> io::Result<(
             }
         }
     }
+
     archive.into_inner()?.finish()?.flush()
 }
 
 /// Returns a name for the files of a member. Names of members may contain any character.
 fn directory(member: &MemberReport) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
-    let name: String = member.name.chars().map(|c| if is_plain(c) { c } else { '_' }).take(60).collect();
+    let name: String =
+        member.name.chars().map(|c| if is_plain(c) { c } else { '_' }).take(NAME_CHARS_MAX).collect();
     format!("{name}-{:x}", member.member.id)
 }
 
 fn files(endpoint: &str, responses: &MemberResponses) -> io::Result<Vec<(&'static str, Vec<u8>)>> {
     let status = [EndpointResponse { endpoint: endpoint.to_owned(), response: responses.status.clone() }];
     let mut files = vec![("status.json", json(&Output::Status(&status))?)];
+
     match &responses.hash {
         Some(Ok(response)) => {
             let hash = [EndpointResponse { endpoint: endpoint.to_owned(), response: *response }];
@@ -69,6 +77,7 @@ fn files(endpoint: &str, responses: &MemberResponses) -> io::Result<Vec<(&'stati
         Some(Err(error)) => files.push(("hashkv.json", format!("no response: {error}\n").into())),
         None => {}
     }
+
     let latency = [("read", &responses.reads), ("write", &responses.writes)];
     let latency = latency.iter().filter_map(|(what, latency)| Some(latency_lines(what, latency.as_ref()?)));
     files.push(("latency.txt", latency.collect::<String>().into()));
@@ -84,9 +93,8 @@ fn latency_lines(what: &str, latency: &Latency) -> String {
 /// Returns a result as other commands print it with `-w json`.
 fn json(output: &Output<'_>) -> io::Result<Vec<u8>> {
     let mut text = Vec::new();
-    match (Style { format: Format::Json, hex: false, value_only: false, decode: false })
-        .write(output, &mut text)
-    {
+    let style = Style { format: Format::Json, hex: false, value_only: false, decode: false };
+    match style.write(output, &mut text) {
         Err(PrintError::Io(error)) => Err(error),
         _ => Ok(text),
     }

@@ -53,6 +53,7 @@ async fn diagnose(mut call: Call) -> Result<(), Failure> {
     if !call.args.is_empty() {
         return Err(Failure::args("diagnostic command accepts no arguments"));
     }
+
     let connection = crate::global::repeat(&call.flags);
     let is_json = crate::global::is_json(&call.flags)?;
     let (client, login_error) = members::connect(&mut call).await?;
@@ -60,6 +61,7 @@ async fn diagnose(mut call: Call) -> Result<(), Failure> {
     let failed = |text: String| Failure::new(code::GENERAL, text);
     // A wrong path is reported before the members are queried.
     let file = if path.is_empty() { None } else { Some(NewFile::create(path)?) };
+
     let own_timeout = call.flags.changed("command-timeout").then(|| call.flags.duration("command-timeout"));
     let options = collect::Options {
         metrics_urls: call.flags.list("metrics-url"),
@@ -67,18 +69,22 @@ async fn diagnose(mut call: Call) -> Result<(), Failure> {
         proves_sync: false,
         hash_timeout: (!call.flags.is_on("skip-hash")).then(|| own_timeout.unwrap_or(HASH_TIMEOUT)),
     };
+
     let progress = terminal::progress::spinner("querying all members");
     let mut report = collect::collect(&client, &options, login_error).await;
     drop(progress);
     report.connection = connection;
+
     let found = findings::find(&report);
     let summary =
         if is_json { Overview::new(&report, &found).json()? + "\n" } else { summary::text(&report, &found) };
+
     // The summary is shown even if the file cannot be written.
     let saved = file.map(|file| {
         report.hide_prefixes();
         archive::write(file, &summary::text(&report, &findings::find(&report)), &report)
     });
+
     print!("{summary}");
     if let Some(saved) = saved {
         saved.map_err(failed)?;
@@ -86,6 +92,7 @@ async fn diagnose(mut call: Call) -> Result<(), Failure> {
             println!("\nAll responses saved at {path}");
         }
     }
+
     if call.flags.is_on("fail-on-critical")
         && found.iter().any(|finding| finding.severity == Severity::Critical)
     {

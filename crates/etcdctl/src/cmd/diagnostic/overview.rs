@@ -21,7 +21,7 @@ pub struct Overview<'a> {
     pub findings: &'a [Finding],
 }
 
-/// What a member does not tell is `None`.
+/// A row of the overview. The fields that the member does not report are `None`.
 #[derive(Default, Serialize)]
 pub struct Member {
     pub name: String,
@@ -55,17 +55,20 @@ impl<'a> Overview<'a> {
             || responding().map(|responses| &responses.details["backup"]).filter(|backup| backup.is_object());
         let latest = backups()
             .max_by_key(|backup| (backup["timeline"].as_u64(), backup["restorable"]["index"].as_u64()));
-        // The others learn of an upload later.
+
+        // Only the member that uploads knows the current lag. The others learn of an upload later.
         let shipper = backups().find(|backup| backup["is_shipping"] == true);
         let uploaded = shipper.and_then(|shipper| {
             report.time.checked_sub(Duration::try_from_secs_f64(shipper["lag_seconds"].as_f64()?).ok()?)
         });
+
         let backup = latest.map(|backup| Backup {
             uploaded_time: uploaded.map(golang::timestamp),
             lag_seconds: shipper.unwrap_or(backup)["lag_seconds"].as_f64(),
             revision: backup["restorable"]["revision"].as_i64(),
             time: backup["restorable"]["time"].as_str().map(String::from),
         });
+
         let committed = responding().map(|responses| responses.status.raft_index).max().unwrap_or(0);
         let members = report.members.iter().map(|member| Member::new(report, member, committed)).collect();
         let is_backup_unknown = responding().all(|responses| responses.is_health_unknown);
@@ -95,6 +98,7 @@ impl Member {
                 };
             }
         };
+
         let MemberResponses { status, metrics, certificates, connections, .. } = responses;
         Member {
             role: diagnosis::members::role(member.member.id, status),

@@ -49,7 +49,9 @@ async fn status(mut call: Call) -> Result<(), Failure> {
     if is_json {
         println!("{}", overview.json()?);
     } else {
-        lines(&overview).iter().for_each(|line| println!("{}", printable(line)));
+        for line in lines(&overview) {
+            println!("{}", printable(&line));
+        }
         if report.has_timeouts() {
             println!("\nNot all answers came in time. {}", members::DISTANCE_HINT);
         }
@@ -81,6 +83,7 @@ fn row(member: &Member) -> Vec<String> {
     let certificate = member
         .certificate_days_left
         .map(|days| if days < 0 { "expired".into() } else { format!("{days} days") });
+
     let cells = [
         Some(printable(&member.name)),
         Some(member.role.into()),
@@ -90,6 +93,7 @@ fn row(member: &Member) -> Vec<String> {
         member.clients.map(|count| count.to_string()),
         certificate,
     ];
+
     let absent = if member.error.is_some() { "unknown" } else { "-" };
     cells.into_iter().map(|cell| cell.unwrap_or_else(|| absent.into())).collect()
 }

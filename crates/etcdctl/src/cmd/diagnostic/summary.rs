@@ -32,6 +32,7 @@ fn lines(report: &Report, findings: &[Finding]) -> Vec<String> {
         };
         lines.extend([String::new(), headline((at, finding)), format!("   {advice}")]);
     }
+
     let rows: Vec<Vec<String>> = report.members.iter().map(|member| row(report, member)).collect();
     lines.push(String::new());
     lines.extend(terminal::table::columns(&HEADINGS, &rows).lines().map(str::to_owned));
@@ -40,6 +41,7 @@ fn lines(report: &Report, findings: &[Finding]) -> Vec<String> {
         lines.push(String::new());
         lines.extend(terminal::table::columns(&QUOTA_HEADINGS, &quotas).lines().map(str::to_owned));
     }
+
     lines.extend([String::new(), checks(report)]);
     lines
 }
@@ -72,21 +74,25 @@ fn row(report: &Report, member: &MemberReport) -> Vec<String> {
     let names = [member.name.clone(), member.endpoint.clone()];
     let Ok(responses) = &member.responses else {
         let reason = absence(report, member);
-        let empty = std::iter::repeat_n(String::new(), HEADINGS.len() - 3);
+        let empty = std::iter::repeat_n(String::new(), HEADINGS.len() - names.len() - 1);
         return names.into_iter().chain([reason.to_owned()]).chain(empty).collect();
     };
+
     let status = &responses.status;
     let size = |bytes: i64| golang::size(u64::try_from(bytes).unwrap_or(0));
-    let role = match () {
-        () if status.is_learner => "learner",
-        () if status.leader == member.member.id => "leader",
-        () => "follower",
+    let role = if status.is_learner {
+        "learner"
+    } else if status.leader == member.member.id {
+        "leader"
+    } else {
+        "follower"
     };
     let read = match &responses.reads {
         Some(Latency { error: Some(_), .. }) => "failed".to_owned(),
         Some(latency) => latency.median().map_or(String::new(), |median| seconds(median.as_secs_f64())),
         None => "-".to_owned(),
     };
+
     let cells = [
         role.to_owned(),
         if responses.details.is_null() {
@@ -131,6 +137,7 @@ fn checks(report: &Report) -> String {
     if responding().any(|responses| responses.clock_ahead_s.is_some()) {
         parts.push("clocks");
     }
+
     let hashes = responding().filter(|responses| matches!(responses.hash, Some(Ok(_)))).count();
     let hashes = match hashes {
         _ if compact_revisions(report).len() > 1 => String::new(),
@@ -138,6 +145,8 @@ fn checks(report: &Report) -> String {
         1 => format!(", data up to revision {} (1 member)", report.hash_revision),
         _ => format!(", data up to revision {} ({hashes} members)", report.hash_revision),
     };
-    let (available, all) = (responding().count(), report.members.len());
+
+    let available = responding().count();
+    let all = report.members.len();
     format!("Checked for {available} of {all} members: {}{hashes}.", parts.join(", "))
 }

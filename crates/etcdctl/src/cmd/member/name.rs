@@ -37,16 +37,28 @@ pub async fn resolve(client: &Client, given: &str, unknown: fn(String) -> String
         return id;
     }
 
-    // An ID needs no quorum. A name does, because it may have passed to another member since a stale list.
-    if let Ok(id) = id {
-        match client.member_list(MemberListRequest { linearizable: false }).await {
-            Ok(list) if list.members.iter().all(|member| member.id != id) => {}
-            Err(error) if is_unavailable(&error) => return Err(error.into()),
-            _ => return Ok(id),
-        }
+    // An ID needs no quorum. A name does, because a stale list may show it for a member that has been replaced.
+    if let Ok(id) = id
+        && !is_unlisted(client, id).await?
+    {
+        return Ok(id);
     }
+
     let members = client.member_list(MemberListRequest { linearizable: true }).await?.members;
-    find(&members, given)?.map_or(id, |member| Ok(member.id))
+    match find(&members, given)? {
+        Some(member) => Ok(member.id),
+        None => id,
+    }
+}
+
+/// Returns whether a member's own list shows that no member has `id`. The argument may then be a name such as `a1`.
+async fn is_unlisted(client: &Client, id: u64) -> Result<bool, Failure> {
+    match client.member_list(MemberListRequest { linearizable: false }).await {
+        Ok(list) => Ok(list.members.iter().all(|member| member.id != id)),
+        Err(error) if is_unavailable(&error) => Err(error.into()),
+        // Without a list, the argument counts as an ID.
+        Err(_) => Ok(false),
+    }
 }
 
 #[cfg(test)]

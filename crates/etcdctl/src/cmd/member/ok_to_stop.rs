@@ -17,7 +17,7 @@ use crate::command::{Command, DEFAULTS};
 use crate::failure::{Failure, code};
 use crate::{global, hints, members};
 
-/// A member whose WAL sync has been running for so long cannot acknowledge writes in time.
+/// A member whose WAL sync has been running for longer than this cannot acknowledge writes in time.
 const WAL_STALL_MS: f64 = 1000.0;
 const DATABASE_STALL_MS: f64 = 10_000.0;
 /// Reasons in Balsa's `/health` that concern the member itself, although it may answer reads.
@@ -43,9 +43,9 @@ struct Voter {
     name: String,
     /// Why the voter does not count.
     problem: Option<String>,
-    /// What the voter cannot tell.
+    /// What could not be checked, because the voter does not report it.
     unchecked: Option<&'static str>,
-    /// The peers to which it is connected, if its metrics tell.
+    /// The peers to which it is connected, if its metrics show them.
     peers: Option<Vec<u64>>,
     /// The peers to which it reports a faulty link, each with the fault.
     bad_links: Vec<(u64, String)>,
@@ -66,6 +66,7 @@ async fn run(mut call: Call) -> Result<(), Failure> {
     if call.args.len() != 1 || given.is_empty() {
         return Err(Failure::args("give the name or ID of one member; see `etcdctl member list`"));
     }
+
     let is_json = global::is_json(&call.flags)?;
     let (client, login_error) = members::connect_with_deadline(&mut call).await?;
     if let Some(error) = login_error {
@@ -111,6 +112,7 @@ async fn run(mut call: Call) -> Result<(), Failure> {
     } else {
         verdict.print_text();
     }
+
     let Some(obstacle) = verdict.obstacle else { return Ok(()) };
     let text = format!("{} is not OK to stop: {obstacle}", label(member));
     let failure = Failure::new(code::GENERAL, printable(&text));
@@ -141,7 +143,10 @@ async fn committed_members(
     report: &Report,
 ) -> Option<MemberListResponse> {
     let lists = Vec::from_iter(targets.iter().zip(&report.members).filter_map(|(target, member)| {
-        member.responses.as_ref().ok()?.reads.as_ref().filter(|reads| reads.error.is_none())?;
+        let reads = member.responses.as_ref().ok()?.reads.as_ref()?;
+        if reads.error.is_some() {
+            return None;
+        }
         let client = target.client.clone().ok()?.with_deadline(cluster.deadline());
         Some(Box::pin(async move { client.member_list(MemberListRequest { linearizable: true }).await }))
     }));
@@ -225,10 +230,11 @@ fn problem(responses: &MemberResponses, report: &Report, cluster_id: Option<u64>
     if responses.is_health_unknown {
         return Some("it does not report its health in time".to_owned());
     }
-    let own_problem =
-        members::status_problem(status).map(str::to_owned).or_else(|| fault(responses.health()));
-    if own_problem.is_some() {
-        return own_problem;
+    if let Some(problem) = members::status_problem(status) {
+        return Some(problem.to_owned());
+    }
+    if let Some(problem) = fault(responses.health()) {
+        return Some(problem);
     }
 
     let all = report.members.iter().flat_map(|member| &member.responses);
@@ -324,7 +330,9 @@ impl Verdict<'_> {
             lines
                 .push(format!("{name} is OK to stop. Voters that remain: {ready}. Quorum: {}.", self.quorum));
         }
-        lines.iter().for_each(|line| println!("{}", printable(line)));
+        for line in &lines {
+            println!("{}", printable(line));
+        }
     }
 
     fn print_json(&self) {

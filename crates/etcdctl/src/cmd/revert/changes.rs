@@ -10,6 +10,8 @@ use crate::failure::Failure;
 
 /// Number of edits for which a command is printed.
 const PROPOSED_EDITS: usize = 3;
+/// The revision of the first write to a cluster, which starts empty at revision 1.
+const FIRST_WRITE_REVISION: i64 = 2;
 
 pub async fn list(revert: &Revert) -> Result<(), Failure> {
     let mut groups = Groups::new(revert.selection.clone());
@@ -17,36 +19,15 @@ pub async fn list(revert: &Revert) -> Result<(), Failure> {
         Some(backup) => read_backup(revert, backup, &mut groups).await?,
         None => read_cluster(revert, &mut groups).await?,
     };
-    let (edits, (groups, omitted)) = (groups.edits(revert.limit()), groups.finish(revert.limit()));
+    let edits = groups.edits(revert.limit());
+    let (groups, omitted) = groups.finish(revert.limit());
+
     if revert.is_json {
-        let row = |group @ Group { first, .. }: &Group| {
-            json!({
-                "revision_before": first.revision - 1,
-                "first_revision": first.revision,
-                "last_revision": group.last_revision,
-                "timeline": (first.timeline > 0).then_some(first.timeline),
-                "time": first.time.map(golang::timestamp),
-                "deleted": group.deleted,
-                "written": group.written,
-                "first_key": BASE64_STANDARD.encode(&first.key),
-                "command": command(revert, group),
-            })
-        };
-        let edit = |change: &Change| {
-            json!({
-                "revision": change.revision,
-                "time": change.time.map(golang::timestamp),
-                "key": BASE64_STANDARD.encode(&change.key),
-                "edit": change.edit,
-                "command": undo_edit(revert, change),
-            })
-        };
-        let (changes, edits) =
-            (Vec::from_iter(groups.iter().map(row)), Vec::from_iter(edits.iter().map(edit)));
-        println!("{}", json!({"changes": changes, "edits": edits, "omitted": omitted}));
+        print_json(revert, &groups, &edits, omitted);
         return Ok(());
     }
-    let Some(suspect) = groups.iter().max_by_key(|group| group.deleted) else {
+
+    let Some(likely_cause) = groups.iter().max_by_key(|group| group.deleted) else {
         let hint = if revert.selection.bounds().1.is_empty() {
             " For all keys that begin with this one, add --prefix."
         } else {
@@ -55,6 +36,7 @@ pub async fn list(revert: &Revert) -> Result<(), Failure> {
         println!("No changes were found.{hint}\n{extent}");
         return Ok(());
     };
+
     print!("{}", table(&groups));
     if omitted > 0 {
         println!("Older and smaller rows are left out: {omitted}. --show=0 lists them.");
@@ -63,29 +45,67 @@ pub async fn list(revert: &Revert) -> Result<(), Failure> {
         print!("\n{}", table_of_edits(&edits));
     }
     println!("{extent}");
+
+    print_proposals(revert, &groups, &edits, likely_cause);
+    Ok(())
+}
+
+fn print_json(revert: &Revert, groups: &[Group], edits: &[Change], omitted: usize) {
+    let row = |group @ Group { first, .. }: &Group| {
+        json!({
+            "revision_before": first.revision - 1,
+            "first_revision": first.revision,
+            "last_revision": group.last_revision,
+            "timeline": (first.timeline > 0).then_some(first.timeline),
+            "time": first.time.map(golang::timestamp),
+            "deleted": group.deleted,
+            "written": group.written,
+            "first_key": BASE64_STANDARD.encode(&first.key),
+            "command": command(revert, group),
+        })
+    };
+    let edit = |change: &Change| {
+        json!({
+            "revision": change.revision,
+            "time": change.time.map(golang::timestamp),
+            "key": BASE64_STANDARD.encode(&change.key),
+            "edit": change.edit,
+            "command": undo_edit(revert, change),
+        })
+    };
+
+    let changes = Vec::from_iter(groups.iter().map(row));
+    let edits = Vec::from_iter(edits.iter().map(edit));
+    println!("{}", json!({"changes": changes, "edits": edits, "omitted": omitted}));
+}
+
+/// Prints the commands that undo the latest edits, the `likely_cause` of the accident, and the last group.
+fn print_proposals(revert: &Revert, groups: &[Group], edits: &[Change], likely_cause: &Group) {
     for (change, edit) in
         edits.iter().rev().take(PROPOSED_EDITS).filter_map(|change| Some((change, change.edit.as_ref()?)))
     {
         println!("To undo the change of {edit}:\n  {}", undo_edit(revert, change));
     }
+
     // After an edit, the last writes are those with which controllers follow it.
     let is_proposed = |group: &Group| group.first.kind != Kind::Put || edits.is_empty();
-    if is_proposed(suspect) {
-        let what = if suspect.deleted > 0 { "largest deletion" } else { "last row" };
-        println!("To go back to before the {what}:\n  {}", command(revert, suspect));
+    if is_proposed(likely_cause) {
+        let what = if likely_cause.deleted > 0 { "largest deletion" } else { "last row" };
+        println!("To go back to before the {what}:\n  {}", command(revert, likely_cause));
     }
-    if let Some(revision) = suspect.follows {
+    if let Some(revision) = likely_cause.follows {
         println!(
             "If the deletion from revision {revision} on was part of it, continue with --rev={}.",
             revision - 1
         );
     }
-    if let Some(last) =
-        groups.last().filter(|last| last.first.revision > suspect.last_revision && is_proposed(last))
+
+    if let Some(last) = groups.last()
+        && last.first.revision > likely_cause.last_revision
+        && is_proposed(last)
     {
         println!("To go back to before the last row:\n  {}", command(revert, last));
     }
-    Ok(())
 }
 
 /// Returns a sentence about which changes were read.
@@ -93,17 +113,21 @@ async fn read_cluster(revert: &Revert, groups: &mut Groups) -> Result<String, Fa
     let since = revert.flags.changed("since").then(|| revert.flags.text("since").parse()).transpose();
     let since = since.map_err(|_| Failure::args("--since needs a revision; for a time, add --backup-url"))?;
     let _progress = terminal::progress::spinner("reading the history");
-    Ok(match groups.read_cluster(&revert.client, since).await.map_err(explain)? {
-        (read, true) => format!("Changes before revision {} are not listed; see --since.", read.start()),
-        (read, false) if *read.start() > 2 => {
-            let advice = match super::backup::has_default(&revert.flags)? {
-                true => "add a time, such as --since=1h, which reads the backup",
-                false => "use --backup-url or --snapshot",
-            };
-            format!("Changes before revision {} have been compacted; for those, {advice}.", read.start())
-        }
-        _ => "This is the whole history of the cluster.".into(),
-    })
+    let (read, has_earlier) = groups.read_cluster(&revert.client, since).await.map_err(explain)?;
+
+    let first = *read.start();
+    if has_earlier {
+        return Ok(format!("Changes before revision {first} are not listed; see --since."));
+    }
+    if first <= FIRST_WRITE_REVISION {
+        return Ok("This is the whole history of the cluster.".into());
+    }
+    let advice = if super::backup::has_default(&revert.flags)? {
+        "add a time, such as --since=1h, which reads the backup"
+    } else {
+        "use --backup-url or --snapshot"
+    };
+    Ok(format!("Changes before revision {first} have been compacted; for those, {advice}."))
 }
 
 async fn read_backup(
@@ -119,12 +143,11 @@ async fn read_backup(
     );
     let mut words = vec![format!("--since={since}"), format!("--prefix={prefix}"), "--one-history".into()];
     words.extend(flags.changed("timeline").then(|| format!("--timeline={}", flags.uint("timeline"))));
-    backup
-        .changes(&words, |change| groups.add(change))
-        .await
-        .map_err(explain)?
-        .lines()
-        .for_each(|line| eprintln!("{line}"));
+
+    let remarks = backup.changes(&words, |change| groups.add(change)).await.map_err(explain)?;
+    for line in remarks.lines() {
+        eprintln!("{line}");
+    }
     Ok(format!(
         "This covers --since={} up to the last upload, apart from any gaps in `etcdutl backup list`.",
         bulk::shell_word(since.as_bytes())

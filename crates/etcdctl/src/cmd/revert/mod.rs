@@ -19,6 +19,9 @@ use crate::global::{self, Global};
 use crate::signals::Signals;
 use crate::{help, past};
 
+/// Part of the error with which a member refuses a request without a login. It is protocol.
+const USER_NAME_EMPTY: &str = "user name is empty";
+
 pub static COMMAND: Command = Command {
     usage: "revert [options] <key> [range_end]",
     group: help::KEY_VALUE,
@@ -107,6 +110,7 @@ async fn run(Call { mut flags, args, .. }: Call) -> Result<(), Failure> {
     if let Some(format) = flags.by_name("write-out").filter(|_| is_yaml) {
         flags.set(format, "simple").map_err(Failure::args)?;
     }
+
     let has_moment = moment::is_given(&flags)?;
     if !has_moment && (is_yaml || flags.is_on("yes")) {
         return Err(Failure::args(
@@ -116,9 +120,11 @@ async fn run(Call { mut flags, args, .. }: Call) -> Result<(), Failure> {
     if is_yaml && flags.is_on("delete") {
         return Err(Failure::args("a file for `kubectl apply` cannot delete; leave out --delete or -w yaml"));
     }
+
     let mut revert = Revert::connect(flags, &args).await?;
     let mut signals = Signals::with_hangup()?;
     unless_interrupted(&mut signals, backup::use_default(&mut revert)).await?;
+
     if !has_moment {
         return unless_interrupted(&mut signals, changes::list(&revert)).await;
     }
@@ -147,7 +153,7 @@ impl Revert {
         let selection = Selection { keys: keys(&flags, args)?, registry: past::registry(&flags) };
         let backup = if backup::has_default(&flags)? { None } else { backup::of_flags(&mut flags)? };
         let connection = global::repeat(&flags);
-        let Global { style, options, command_timeout } = Global::resolve(&mut flags, "client", false).await?;
+        let Global { style, options, command_timeout } = Global::resolve(&mut flags, "client").await?;
         if !matches!(style.format, Format::Simple | Format::Json) {
             return Err(Failure::new(
                 code::BAD_FEATURE,
@@ -171,10 +177,12 @@ impl Revert {
             without_leases: flags.is_on("without-leases"),
             max_mod_revision: Some(flags.int("max-mod-rev")).filter(|revision| *revision > 0),
         };
+
         let (moment, past) = moment::open(self).await?;
         let _progress = terminal::progress::spinner("comparing");
         let plan =
             Plan::make(&self.client, &past, self.selection.clone(), &options).await.map_err(explain)?;
+
         if plan.unchanged == 0 && plan.steps.is_empty() && !options.delete {
             let advice = match &self.selection.keys {
                 Keys::Range((_, end)) if end.is_empty() => "add --prefix for all keys that begin with it",
@@ -196,12 +204,17 @@ impl Revert {
             count += 1;
             print!("{document}");
         };
-        plan.manifests(self.limit(), print)?.iter().for_each(|line| eprintln!("{line}"));
-        plan.warnings.iter().take(self.limit()).for_each(|warning| eprintln!("Warning: {warning}"));
+        for line in plan.manifests(self.limit(), print)? {
+            eprintln!("{line}");
+        }
+        for warning in plan.warnings.iter().take(self.limit()) {
+            eprintln!("Warning: {warning}");
+        }
         eprintln!(
             "Objects printed: {count}, unchanged in the cluster: {}. Nothing was written to the cluster.",
             plan.unchanged
         );
+
         if count == 0 && plan.writes().next().is_some() {
             return Err(Failure::new(
                 code::GENERAL,
@@ -233,20 +246,21 @@ impl Revert {
             "other-cluster",
             "backup-cloud-metadata",
         ] {
-            words.extend(flags.is_on(name).then(|| format!("--{name}")));
+            if flags.is_on(name) {
+                words.push(format!("--{name}"));
+            }
         }
-        words.extend(
-            flags.changed("max-mod-rev").then(|| format!("--max-mod-rev={}", flags.int("max-mod-rev"))),
-        );
-        words.extend(
-            flags
-                .changed("keep-rev")
-                .then(|| format!("--keep-rev={}", shell_word(flags.list("keep-rev").join(",").as_bytes()))),
-        );
+
+        if flags.changed("max-mod-rev") {
+            words.push(format!("--max-mod-rev={}", flags.int("max-mod-rev")));
+        }
+        if flags.changed("keep-rev") {
+            words.push(format!("--keep-rev={}", shell_word(flags.list("keep-rev").join(",").as_bytes())));
+        }
         for name in ["snapshot", "backup-url", "backup-key-file"] {
-            words.extend(
-                flags.changed(name).then(|| format!("--{name}={}", shell_word(flags.text(name).as_bytes()))),
-            );
+            if flags.changed(name) {
+                words.push(format!("--{name}={}", shell_word(flags.text(name).as_bytes())));
+            }
         }
         [&words[..], &self.connection].concat()
     }
@@ -297,7 +311,7 @@ pub fn explain(error: Error) -> Failure {
             "the user must be permitted to read all chosen keys, and to write those that differ. Choose fewer keys or \
              another --user; --dry-run and -w yaml only read"
         }
-        error if error.has("user name is empty") => "give --user, or --cert and --key",
+        error if error.has(USER_NAME_EMPTY) => "give --user, or --cert and --key",
         error if error.is_compacted() => "use --backup-url or --snapshot",
         error if error.is_transient() => {
             "check --endpoints and `etcdctl endpoint health`, or raise --command-timeout"

@@ -26,6 +26,7 @@ pub fn flags(revision: i64, timeline: u64) -> Vec<String> {
 pub fn is_given(flags: &Flags) -> Result<bool, Failure> {
     let count = ["rev", "at-time", "at-index"].iter().filter(|name| flags.changed(name)).count();
     let is_given = count > 0 || flags.changed("snapshot");
+
     if count > 1 {
         return Err(Failure::args("give only one of --rev, --at-time and --at-index"));
     }
@@ -40,10 +41,13 @@ pub fn is_given(flags: &Flags) -> Result<bool, Failure> {
 }
 
 pub async fn open(revert: &Revert) -> Result<(Moment, State), Failure> {
-    let (flags, key) = (&revert.flags, revert.selection.bounds().0);
-    let (present, revision) = (State::of_cluster(&revert.client), flags.int("rev"));
+    let flags = &revert.flags;
+    let key = revert.selection.bounds().0;
+    let present = State::of_cluster(&revert.client);
+    let revision = flags.int("rev");
     // The cluster is asked first, because a replay can take long.
     present.latest_revision(&key).await.map_err(explain)?;
+
     let (moment, state) = if let Some(backup) = &revert.backup {
         export(backup, flags).await?
     } else if flags.changed("snapshot") {
@@ -59,6 +63,7 @@ pub async fn open(revert: &Revert) -> Result<(Moment, State), Failure> {
     } else {
         at(&present, "cluster", revision, &key, "add --backup-url, or use --snapshot").await?
     };
+
     at(&present, "cluster", flags.int("max-mod-rev"), &key, "leave out --max-mod-rev").await?;
     Ok((moment, state))
 }
@@ -81,7 +86,9 @@ async fn at(
         Err(error) if error.is_future_revision() => "is a future revision",
         Err(error) => return Err(explain(error)),
     };
-    let (oldest, latest) = (state.oldest_revision(key).await?, state.latest_revision(key).await?);
+
+    let oldest = state.oldest_revision(key).await?;
+    let latest = state.latest_revision(key).await?;
     let text = format!(
         "revision {revision} {problem}; the {what} has revisions {oldest} to {latest}. For others, {advice}"
     );
@@ -97,7 +104,9 @@ async fn export(backup: &Backup, flags: &Flags) -> Result<(Moment, State), Failu
     ];
     let (file, Exported { timeline, revision, time, remarks }) =
         backup.export(&Vec::from_iter(words.into_iter().flatten())).await.map_err(explain)?;
-    remarks.lines().for_each(|line| eprintln!("{line}"));
+    for line in remarks.lines() {
+        eprintln!("{line}");
+    }
     Ok((
         Moment { name: format!("revision {revision} of the backup ({time})"), revision, timeline },
         file.state(),

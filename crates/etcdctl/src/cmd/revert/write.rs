@@ -12,7 +12,7 @@ use super::moment::{self, Moment};
 use super::{Revert, Signals, explain, unless_interrupted};
 use crate::failure::{Failure, code};
 
-/// After a signal, the writes that are under way get this time, so that the outcome is known.
+/// After a signal, the writes that are under way have this long to finish, so that the outcome is known.
 const GRACE: Duration = Duration::from_secs(3);
 
 pub async fn run(
@@ -22,12 +22,15 @@ pub async fn run(
     signals: &mut Signals,
 ) -> Result<(), Failure> {
     let Revert { flags, is_json, .. } = revert;
-    let (count, mut outcome) = (plan.writes().count(), Outcome::default());
+    let count = plan.writes().count();
+    let mut outcome = Outcome::default();
     let writes = count > 0 && !flags.is_on("dry-run");
     let asks = writes && !flags.is_on("yes");
+
     plan.preview_history(&revert.client, &revert.connection).await;
     if !is_json || asks {
-        let (source, preview) = (source(revert), plan.preview(revert.limit())?.join("\n"));
+        let source = source(revert);
+        let preview = plan.preview(revert.limit())?.join("\n");
         let text =
             format!("Going back to {}.\nSource: {source}. Target: {}.\n{preview}", moment.name, plan.target);
         if *is_json { eprintln!("{text}") } else { println!("{text}") }
@@ -35,6 +38,7 @@ pub async fn run(
     if asks {
         unless_interrupted(signals, confirm(count)).await?;
     }
+
     let mut again = revert.command(moment::flags(moment.revision, moment.timeline));
     let mut result = Ok(());
     if writes {
@@ -52,10 +56,12 @@ pub async fn run(
             Err(error) => Err(explain(error)),
         };
     }
+
     if let Some(reason) = plan.steps.iter().filter_map(|step| step.skip).find(|reason| reason.is_failure()) {
         result = result
             .and(Err(Failure::new(code::GENERAL, format!("a key was refused: {}", reason.explanation()))));
     }
+
     if *is_json {
         print_json(
             moment,
@@ -69,6 +75,7 @@ pub async fn run(
     } else {
         println!("Nothing was written.");
     }
+
     result.map_err(|failure| {
         let text = format!("{}\nTo finish, run:\n  {again}", failure.text.as_deref().unwrap_or_default());
         Failure { text: Some(text), ..failure }
@@ -77,8 +84,7 @@ pub async fn run(
 
 /// Replaces the advice of the error, because a plain compaction could destroy what is being restored.
 fn explain_quota(error: &bulk::Error) -> Failure {
-    let text = error.to_string();
-    let cause = text.split("; ").next().unwrap_or_default();
+    let cause = error.without_quota_advice();
     let advice = "The history counts too, but it may be the only copy of these keys. Either raise the quota, or move the \
                   history to a snapshot as follows.";
     Failure::new(code::GENERAL, format!("{cause}. {advice}"))
@@ -95,10 +101,12 @@ async fn finish_after_compaction(revert: &Revert, moment: &Moment) -> Result<Str
         .latest_revision(&revert.selection.bounds().0)
         .await
         .map_err(explain)?;
-    let (file, mut words) = (format!("history-{latest}.db"), moment::flags(moment.revision, moment.timeline));
-    words.extend(
-        (revert.backup.is_none() && !revert.flags.changed("snapshot")).then(|| format!("--snapshot={file}")),
-    );
+    let file = format!("history-{latest}.db");
+    let mut words = moment::flags(moment.revision, moment.timeline);
+    if revert.backup.is_none() && !revert.flags.changed("snapshot") {
+        words.push(format!("--snapshot={file}"));
+    }
+
     if std::path::Path::new(&file).exists() {
         eprintln!("The history is in {file} already. Keep that file, and raise the quota.");
         return Ok(revert.command(words));
@@ -120,22 +128,23 @@ pub async fn apply(
     outcome: &mut Outcome,
     signals: &mut Signals,
 ) -> Result<Ending, bulk::Error> {
-    let (bar, goes_on) =
-        (terminal::progress::steps("writing", plan.writes().count() as u64), Cell::new(true));
+    let bar = terminal::progress::steps("writing", plan.writes().count() as u64);
+    let is_interrupted = Cell::new(false);
     let advance = |done: usize| {
         bar.add(done as u64);
-        goes_on.get()
+        !is_interrupted.get()
     };
     let interruption = async {
         signals.next().await;
-        goes_on.set(false);
+        is_interrupted.set(true);
         tokio::time::sleep(GRACE).await;
     };
+
     tokio::select! {
         result = plan.apply(client, outcome, advance) => result?,
         () = interruption => {}
     }
-    Ok(if goes_on.get() { Ending::Complete } else { Ending::Interrupted })
+    Ok(if is_interrupted.get() { Ending::Interrupted } else { Ending::Complete })
 }
 
 async fn confirm(count: usize) -> Result<(), Failure> {
@@ -175,12 +184,14 @@ fn print_json(
         "deleted_again": Vec::from_iter(outcome.removed.iter().map(|at| BASE64_STANDARD.encode(&plan.steps[*at].key))),
         "undo": undo,
     });
+
     print!("{},\"keys\":[", summary.to_string().trim_end_matches('}'));
     for (at, step) in plan.steps.iter().enumerate() {
         let mut row = json!({"key": BASE64_STANDARD.encode(&step.key), "key_text": String::from_utf8_lossy(&step.key), "action": step.action});
         if let Some(reason) = step.skip {
-            (row["action"], row["reason"], row["explanation"]) =
-                (json!("skip"), json!(reason), json!(reason.explanation()));
+            row["action"] = json!("skip");
+            row["reason"] = json!(reason);
+            row["explanation"] = json!(reason.explanation());
         } else if step.action == Action::Change {
             row["difference"] = plan.difference(step)?.into();
         }

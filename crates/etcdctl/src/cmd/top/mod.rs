@@ -63,6 +63,7 @@ async fn top(mut call: Call) -> Result<(), Failure> {
     if !call.args.is_empty() {
         return Err(Failure::args("top command accepts no arguments"));
     }
+
     let interval = members::interval(&call.flags)?;
     let order: Order = ORDERS
         .into_iter()
@@ -72,10 +73,12 @@ async fn top(mut call: Call) -> Result<(), Failure> {
         0 => usize::MAX,
         limit => usize::try_from(limit).map_err(|_| Failure::args("--limit must not be negative"))?,
     };
+
     let is_json = global::is_json(&call.flags)?;
     let (client, login_error) = members::connect(&mut call).await?;
     let client = client.with_timeout(Some(members::sample_timeout(&call.flags)));
     let mut sampler = Sampler::new(client, call.flags.list("metrics-url"), false);
+
     let failed = |text: String| Failure::new(code::GENERAL, printable(&text));
     let denied = |Denied(error)| {
         failed(match &login_error {
@@ -85,9 +88,11 @@ async fn top(mut call: Call) -> Result<(), Failure> {
             None => format!("top needs a --user or --cert with the role root ({error})"),
         })
     };
+
     if !is_json && !call.flags.is_on("once") && std::io::stdout().is_terminal() {
         return screen::run(sampler, interval, order, limit).await?.map_err(denied);
     }
+
     let top = sampler.top(interval).await.map_err(denied)?;
     if top.members.iter().all(|member| member.source == Source::Missing) {
         return Err(failed(format!("no member responds; check --endpoints. {}", top.notes.join(" "))));
@@ -97,7 +102,9 @@ async fn top(mut call: Call) -> Result<(), Failure> {
         println!("{}", printable(&serde_json::to_string(&top).map_err(|error| failed(error.to_string()))?));
     } else {
         println!("{}", view::head(&top, order).join("\n"));
-        view::tables(&top, usize::MAX).iter().for_each(|lines| println!("\n{}", lines.join("\n")));
+        for lines in view::tables(&top, usize::MAX) {
+            println!("\n{}", lines.join("\n"));
+        }
     }
     Ok(())
 }

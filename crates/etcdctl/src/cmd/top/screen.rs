@@ -73,8 +73,10 @@ impl Live for Screen {
         let Some(top) = &self.top else {
             return frame.render_widget("Querying all members ...", frame.area());
         };
+
         let top = self.order.first_rows(top.clone(), self.limit);
-        let (head, width) = (view::head(&top, self.order), usize::from(frame.area().width).max(1));
+        let head = view::head(&top, self.order);
+        let width = usize::from(frame.area().width).max(1);
         // One more line is for wrapping between words.
         let height = head.iter().map(|line| line.len().div_ceil(width)).sum::<usize>() + 1;
         let heights = [
@@ -84,13 +86,16 @@ impl Live for Screen {
         ];
         let [above, body, below] = Layout::vertical(heights).areas(frame.area());
         frame.render_widget(Paragraph::new(Text::from_iter(head)).wrap(Wrap { trim: true }), above);
+
         let mut tables = view::tables(&top, width);
+        // The longest table loses its last row until all tables fit.
         while tables.iter().map(Vec::len).sum::<usize>() > usize::from(body.height) {
             tables.iter_mut().max_by_key(|lines| lines.len()).and_then(Vec::pop);
         }
         let lines = tables.into_iter().flat_map(|lines| lines.into_iter().enumerate());
         let lines = lines.map(|(at, line)| if at == 0 { line.reversed() } else { line.into() });
         frame.render_widget(Text::from_iter(lines), body);
+
         let paused = if self.is_paused { "PAUSED  " } else { "" };
         let keys = format!("{paused}q quit  p pause  sort: w weight  r requests  b bytes  k keys  e events");
         frame.render_widget(Line::from(keys).dim(), below);

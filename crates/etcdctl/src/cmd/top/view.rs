@@ -36,7 +36,8 @@ impl Order {
 
 /// Returns the title and the notes.
 pub fn head(top: &Top, order: Order) -> Vec<String> {
-    let (all, missing) = (top.members.len(), top.members_with(Source::Missing).len());
+    let all = top.members.len();
+    let missing = top.members_with(Source::Missing).len();
     let title = format!("Load of {} of {all} members, sorted by {}", all - missing, order.name);
     [title].into_iter().chain(top.notes.iter().map(|note| printable(note))).collect()
 }
@@ -57,6 +58,7 @@ pub fn tables(top: &Top, width: usize) -> Vec<Vec<String>> {
         [(title.to_owned(), HEADINGS.map(str::to_owned))].into_iter().chain(rows).collect()
     });
     let tables: Vec<Vec<(String, [String; 9])>> = tables.collect();
+
     let longest = tables.iter().flatten().map(|(name, _)| name.chars().count()).max().unwrap_or(0);
     let name_width = width.saturating_sub(HEADINGS.len() * (CELL_WIDTH + 1)).max(NAME_WIDTH_MIN).min(longest);
     // A number that is cut would be misread.

@@ -35,12 +35,14 @@ pub struct Record {
 pub fn pages(pages: &[RangeResponse]) -> (Vec<Difference>, Option<Bytes>) {
     let last =
         pages.iter().filter(|page| page.more).filter_map(|page| page.kvs.last()).map(|kv| &kv.key[..]).min();
+
     let mut by_key = BTreeMap::new();
     for (member, page) in pages.iter().enumerate() {
         for kv in page.kvs.iter().filter(|kv| last.is_none_or(|last| &kv.key[..] <= last)) {
             by_key.entry(&kv.key[..]).or_insert_with(|| vec![None; pages.len()])[member] = Some(kv);
         }
     }
+
     let differing = by_key.iter().filter(|(_, kvs)| differ(kvs, |kv| *kv));
     let differences = differing.map(|(key, kvs)| Difference {
         key: key.to_vec(),
@@ -74,6 +76,7 @@ fn groups(kvs: &[Option<&KeyValue>]) -> Vec<Group> {
         Record { value_bytes: kv.value.len(), create_revision, mod_revision, version, lease }
     };
     let mut groups: Vec<Group> = Vec::new();
+
     for (member, kv) in kvs.iter().enumerate() {
         match groups.iter_mut().find(|group| kvs[group.members[0]] == *kv) {
             Some(group) => group.members.push(member),

@@ -21,7 +21,7 @@ pub struct Learner {
 }
 
 impl Learner {
-    /// The mark outlasts a difference that a compaction has removed.
+    /// Returns whether the learner is marked as damaged. The mark stays even if a compaction has removed the difference.
     pub fn is_damaged(&self) -> bool {
         self.data.state == DataState::Damaged
     }
@@ -34,6 +34,7 @@ impl Learner {
                 "Learner {endpoint}: marked as damaged; do not promote it. Its log has the reason."
             )];
         }
+
         let mut lines = Vec::new();
         let Some(results) = &self.data.go_comparisons else { return lines };
         if results.equal > 0 && !members_differ {

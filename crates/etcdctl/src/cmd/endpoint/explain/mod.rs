@@ -1,7 +1,7 @@
 //! `etcdctl endpoint hashkv --explain`: names the first keys that differ between members.
 //!
 //! All reads are at fixed revisions, so concurrent writes do not matter. A binary search with hashes finds the revision
-//! at which the histories part. The keys at that revision show differences that were overwritten later.
+//! at which the histories diverge. The keys at that revision show differences that were overwritten later.
 mod diff;
 mod learner;
 mod read;
@@ -28,24 +28,33 @@ pub async fn run(mut call: Call) -> Result<(), Failure> {
         0 => None,
         revision => Some(revision),
     };
+
     let session = connect(&mut call).await?;
     let endpoints = super::endpoints(&call, &session).await?;
     if call.flags.is_on("cluster") {
         learner::report_unstarted(&session.client).await;
     }
+
     let (members, unreachable) = Members::connect(&session.client, &endpoints).await;
     if members.endpoints.len() < 2 {
-        unreachable.iter().for_each(|problem| eprintln!("{}", cli::printable(&problem.to_string())));
+        for problem in &unreachable {
+            eprintln!("{}", cli::printable(&problem.to_string()));
+        }
         return Err(failure(
             "--explain needs two voting members that respond, or one and a learner; use --cluster or more --endpoints",
         ));
     }
+
     let mut report = compare_with_retries(&members, revision).await.map_err(failure)?;
     report.problems.extend(unreachable);
     report.learners = members.learners().await;
+
     let lines =
         if session.style.format == Format::Json { vec![report.json().to_string()] } else { report.lines() };
-    lines.iter().for_each(|line| println!("{}", cli::printable(line)));
+    for line in &lines {
+        println!("{}", cli::printable(line));
+    }
+
     if report.is_equal() {
         Ok(())
     } else if report.has_damaged_learner() {
@@ -66,8 +75,7 @@ fn failure(text: impl ToString) -> Failure {
 }
 
 async fn connect(call: &mut Call) -> Result<Session, Failure> {
-    let Global { style, options, command_timeout } =
-        Global::resolve(&mut call.flags, "client", false).await?;
+    let Global { style, options, command_timeout } = Global::resolve(&mut call.flags, "client").await?;
     style.format.require(&[Format::Simple, Format::Json])?;
     let max_recv_bytes = options.max_recv_bytes.min(read::PAGE_BYTES_MAX);
     let client = call::connect(Options { max_recv_bytes, on_failed_attempt: None, ..options }).await?;
@@ -78,9 +86,8 @@ async fn compare_with_retries(members: &Members, revision: Option<i64>) -> Resul
     let _spinner = terminal::progress::spinner("Comparing members");
     for _ in 1..ATTEMPTS_MAX {
         let report = compare(members, revision).await?;
-        if report.names_keys()
-            || !report.problems.iter().any(|problem| matches!(problem, Problem::Compaction))
-        {
+        let has_met_compaction = report.problems.iter().any(|problem| matches!(problem, Problem::Compaction));
+        if report.names_keys() || !has_met_compaction {
             return Ok(report);
         }
         tokio::time::sleep(PAUSE_AFTER_COMPACTION).await;
@@ -98,9 +105,11 @@ async fn compare(members: &Members, revision: Option<i64>) -> Result<Report, Pro
         common_revision,
         ..Report::default()
     };
+
     if let Err(problem) = compare_history(members, &mut report).await {
         report.problems.push(problem);
     }
+
     // Equal hashes are not enough: they do not cover the index through which a member finds its keys.
     compare_keys(members, &mut report, Scope::Common(common_revision)).await;
     if report.have_drifted && !report.names_keys() {

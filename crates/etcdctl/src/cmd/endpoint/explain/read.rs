@@ -15,6 +15,7 @@ use super::learner::{self, Learner};
 const PAGE_BYTES: usize = 4 << 20;
 /// A larger page is not received, but requested again with fewer keys.
 pub const PAGE_BYTES_MAX: usize = 64 << 20;
+const FIRST_PAGE_KEYS: usize = 4;
 const PAGE_KEYS_MAX: usize = 2048;
 /// Differing keys that one comparison reports.
 const DIFFERENCES_MAX: usize = 10;
@@ -90,10 +91,13 @@ impl Members {
             client.check_connection().await?;
             client.status(StatusRequest {}).await.map(|status| (status, client))
         });
-        let (mut members, mut problems, mut ids) = (Members::default(), Vec::new(), BTreeSet::new());
+        let mut members = Members::default();
+        let mut problems = Vec::new();
+        let mut ids = BTreeSet::new();
         let probes = join_all(probes).await;
         let newest =
             probes.iter().flatten().map(|(status, _)| status.header.unwrap_or_default().revision).max();
+
         for (endpoint, probe) in endpoints.iter().zip(probes) {
             let (status, client) = match probe {
                 Ok(responded) => responded,
@@ -102,7 +106,8 @@ impl Members {
                     continue;
                 }
             };
-            if !ids.insert(status.header.map(|header| (header.cluster_id, header.member_id))) {
+            let is_new_member = ids.insert(status.header.map(|header| (header.cluster_id, header.member_id)));
+            if !is_new_member {
                 continue;
             }
             if status.is_learner {
@@ -118,6 +123,7 @@ impl Members {
                     }
                 }
             }
+
             members.endpoints.push(endpoint.clone());
             members.clients.push(client);
             members.is_learner.push(status.is_learner);
@@ -160,6 +166,7 @@ impl Members {
             let responses = responses.await?;
             Ok(responses.iter().map(|response| response.header.unwrap_or_default().revision).collect())
         };
+
         // Members without a leader can be compared too, but their drift looks like lag.
         let Ok(earlier) = read(false).await else { return Ok((read(true).await?, false)) };
         let later = read(false).await?;
@@ -179,9 +186,10 @@ impl Members {
         let mut equal = compacted.max(0);
         while differing.saturating_sub(equal) > 1 {
             let middle = equal + (differing - equal) / 2;
-            match diff::hashes_differ(&self.hashes(middle).await?).ok_or(Problem::Compaction)? {
-                true => differing = middle,
-                false => equal = middle,
+            if diff::hashes_differ(&self.hashes(middle).await?).ok_or(Problem::Compaction)? {
+                differing = middle;
+            } else {
+                equal = middle;
             }
         }
         Ok(differing)
@@ -191,7 +199,9 @@ impl Members {
     pub async fn differences(&self, revisions: &[i64]) -> Result<(Vec<Difference>, bool), Problem> {
         let (key, range_end) = client::range::from_key(b"");
         let mut request = RangeRequest { key, range_end, serializable: true, ..RangeRequest::default() };
-        let (mut found, mut page_keys) = (Vec::new(), 4);
+        let mut found = Vec::new();
+        let mut page_keys = FIRST_PAGE_KEYS;
+
         loop {
             request.limit = page_keys as i64;
             let pages = self.call_all(|at, client| {
@@ -204,18 +214,21 @@ impl Members {
                 }
                 pages => pages?,
             };
+
             let (differences, next) = diff::pages(&pages);
             found.extend(differences);
             if found.len() > DIFFERENCES_MAX {
                 found.truncate(DIFFERENCES_MAX);
                 return Ok((found, true));
             }
+
             let Some(next) = next else { return Ok((found, false)) };
             // A damaged record can have a key below the requested range. It is among the differences.
             if next <= request.key {
                 return Ok((found, true));
             }
             request.key = next;
+
             let key_bytes = pages.iter().map(Message::encoded_len).max().unwrap_or(0) / page_keys;
             page_keys = (PAGE_BYTES / key_bytes.max(1)).clamp(1, PAGE_KEYS_MAX.min(page_keys * 2));
         }

@@ -64,6 +64,7 @@ impl Report {
         if self.have_drifted {
             lines.push("The revisions have drifted: they differ by more than lag can explain.".to_owned());
         }
+
         for comparison in &self.comparisons {
             lines.push(String::new());
             lines.push(match comparison.scope {
@@ -83,6 +84,7 @@ impl Report {
                 lines.push("  no key differs".to_owned());
             }
         }
+
         if self.members_differ() && !self.names_keys() && self.problems.is_empty() {
             lines.push(
                 "Reads do not show the difference. Compare snapshots with `etcdutl dump db`.".to_owned(),
@@ -134,6 +136,7 @@ impl Report {
             let keys: Value = comparison.differences.iter().map(|key| self.difference_json(key)).collect();
             json!({ "Scope": scope, "Revision": revision, "Keys": keys, "More": comparison.is_truncated })
         };
+
         json!({
             "Equal": self.is_equal(),
             "Drifted": self.have_drifted,

@@ -103,7 +103,8 @@ fn private_dir(temp_dir: &Path) -> Option<PathBuf> {
     let dir = temp_dir.join(format!("etcdctl-{user}"));
     DirBuilder::new().recursive(true).mode(0o700).create(&dir).ok()?;
     let metadata = fs::symlink_metadata(&dir).ok()?;
-    let is_private = metadata.is_dir() && metadata.uid() == user && metadata.mode() & 0o022 == 0;
+    let is_writable_by_others = metadata.mode() & 0o022 != 0;
+    let is_private = metadata.is_dir() && metadata.uid() == user && !is_writable_by_others;
     is_private.then_some(dir)
 }
 

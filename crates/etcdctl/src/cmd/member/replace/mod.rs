@@ -18,7 +18,7 @@ use crate::failure::{Failure, code};
 use crate::flag::{Flags, Kind, flag};
 use crate::global::Global;
 use journal::Journal;
-use plan::{Obstacle, Replacement, Request, Step};
+use plan::{Cluster, Obstacle, Replacement, Request, Step};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -44,13 +44,16 @@ pub static COMMAND: Command = Command {
 
 async fn run(mut call: Call) -> Result<(), Failure> {
     let request = request(&call)?;
-    let global = Global::resolve(&mut call.flags, "client", false).await?;
+    let global = Global::resolve(&mut call.flags, "client").await?;
     global.style.format.require(&[Format::Simple])?;
+
     let failure = |text: &str| Failure::new(code::GENERAL, cli::printable(text));
-    let (start, timeout) = (Instant::now(), global.command_timeout);
+    let start = Instant::now();
+    let timeout = global.command_timeout;
     let options = Options { on_failed_attempt: None, ..global.options };
     let mut replacer =
         Replacer { options, client: None, request, flags: call.flags, is_removed: false, learner: None };
+
     let mut shown = String::new();
     loop {
         match replacer.step().await {
@@ -125,6 +128,7 @@ impl Replacer {
         let records = journal.read().map_err(Obstacle::Permanent)?;
         let (replacement, step) = plan::next(&self.request, &cluster, &records)?;
         cluster.check_undisputed(&step)?;
+
         let old_id = replacement.old_id;
         self.is_removed |= step != Step::Remove;
         match step {
@@ -141,50 +145,61 @@ impl Replacer {
             }
             Step::Add => {
                 journal.append(&replacement).map_err(Obstacle::Permanent)?;
-                leader
-                    .member_add(MemberAddRequest { peer_ur_ls: replacement.peer_urls, is_learner: true })
-                    .await?;
+                let request = MemberAddRequest { peer_ur_ls: replacement.peer_urls, is_learner: true };
+                leader.member_add(request).await?;
             }
-            Step::Promote(id) => {
-                if self.learner.replace(id) != Some(id) && !cluster.statuses.contains_key(&id) {
-                    println!(
-                        "Member {id:x} added as learner. Start it with an empty data directory and these settings:"
-                    );
-                    super::print_settings(&cluster.members, id, &replacement.name, &replacement.peer_urls);
-                    eprintln!("With a configuration file, set its keys instead, such as initial-cluster.");
-                }
-                if self.flags.is_on("no-wait") {
-                    eprintln!("To promote the learner, run the command again without --no-wait.");
-                    return Ok(ControlFlow::Break(()));
-                }
-                // A learner does not know the tokens from before its snapshot, and in Go etcd it refuses logins.
-                if cluster.has_started(id) && !cluster.statuses.contains_key(&id) {
-                    self.client = None;
-                }
-                cluster.check_caught_up(id)?;
-                leader.member_promote(MemberPromoteRequest { id }).await?;
-            }
+            Step::Promote(id) => return self.promote(id, &replacement, &cluster, &leader).await,
             Step::Done(id) => {
                 if !replacement.is_done {
-                    journal
-                        .append(&Replacement { is_done: true, ..replacement })
-                        .map_err(Obstacle::Permanent)?;
+                    let record = Replacement { is_done: true, ..replacement };
+                    journal.append(&record).map_err(Obstacle::Permanent)?;
                 }
                 println!("Member {old_id:x} is replaced by the voting member {id:x}");
-                for alarm in cluster
-                    .leader
-                    .errors
-                    .iter()
-                    .filter(|error| error.contains(&format!("memberID:{old_id} ")))
-                {
-                    let alarm = cli::printable(alarm.trim());
-                    eprintln!(
-                        "The alarm of the old member still blocks writes ({alarm}). Run `etcdctl alarm disarm`."
-                    );
-                }
+                warn_of_old_alarms(&cluster, old_id);
                 return Ok(ControlFlow::Break(()));
             }
         }
         Ok(ControlFlow::Continue(()))
+    }
+
+    /// Prints how to start the learner `id`, and promotes it if it has caught up.
+    async fn promote(
+        &mut self,
+        id: u64,
+        replacement: &Replacement,
+        cluster: &Cluster,
+        leader: &Client,
+    ) -> Result<ControlFlow<()>, Obstacle> {
+        let responds = cluster.statuses.contains_key(&id);
+        let is_new = self.learner != Some(id);
+        self.learner = Some(id);
+        if is_new && !responds {
+            println!(
+                "Member {id:x} added as learner. Start it with an empty data directory and these settings:"
+            );
+            super::print_settings(&cluster.members, id, &replacement.name, &replacement.peer_urls);
+            eprintln!("With a configuration file, set its keys instead, such as initial-cluster.");
+        }
+        if self.flags.is_on("no-wait") {
+            eprintln!("To promote the learner, run the command again without --no-wait.");
+            return Ok(ControlFlow::Break(()));
+        }
+
+        // A learner does not know the tokens from before its snapshot, and in Go etcd it refuses logins.
+        if cluster.has_started(id) && !responds {
+            self.client = None;
+        }
+
+        cluster.check_caught_up(id)?;
+        leader.member_promote(MemberPromoteRequest { id }).await?;
+        Ok(ControlFlow::Continue(()))
+    }
+}
+
+fn warn_of_old_alarms(cluster: &Cluster, old_id: u64) {
+    let marker = format!("memberID:{old_id} ");
+    for alarm in cluster.leader.errors.iter().filter(|error| error.contains(&marker)) {
+        let alarm = cli::printable(alarm.trim());
+        eprintln!("The alarm of the old member still blocks writes ({alarm}). Run `etcdctl alarm disarm`.");
     }
 }

@@ -9,6 +9,9 @@ use serde_json::Value;
 
 use super::plan::{Cluster, Obstacle};
 
+/// The default of `--max-learners`.
+const LEARNERS_MAX_DEFAULT: usize = 1;
+
 /// Returns the state of the cluster, and a client of its leader.
 pub async fn cluster(client: &Client) -> Result<(Cluster, Client), Obstacle> {
     let (targets, list_error) = members::find(client).await;
@@ -18,12 +21,14 @@ pub async fn cluster(client: &Client) -> Result<(Cluster, Client), Obstacle> {
             unreachable(&targets)
         )));
     }
+
     let statuses = targets.iter().map(|target| async move {
         let status = target.client.as_ref().ok()?.status(StatusRequest {}).await;
         Some(status.map(|status| (target.member.id, status)))
     });
     let statuses: BTreeMap<_, _> =
         join_all(statuses).await.into_iter().flatten().collect::<Result<_, _>>()?;
+
     let leaders = targets.iter().filter_map(|target| {
         let status = statuses.get(&target.member.id).filter(|status| status.leader == target.member.id)?;
         Some((status.clone(), target.client.clone().ok()?))
@@ -31,6 +36,7 @@ pub async fn cluster(client: &Client) -> Result<(Cluster, Client), Obstacle> {
     let Some((leader, client)) = leaders.max_by_key(|(status, _)| status.raft_term) else {
         return Err(no_quorum(&targets));
     };
+
     let list = match client.member_list(MemberListRequest { linearizable: true }).await {
         Err(error) if members::is_unavailable(&error) => return Err(no_quorum(&targets)),
         list => list?,
@@ -40,8 +46,10 @@ pub async fn cluster(client: &Client) -> Result<(Cluster, Client), Obstacle> {
         let text = "the first endpoint lags behind; if this lasts, remove it from --endpoints";
         return Err(Obstacle::Temporary(text.to_owned()));
     }
+
     let variables = client.http_get("/debug/vars").await.ok();
-    let learners_max = variables.and_then(|response| learners_max(response.body())).unwrap_or(1);
+    let learners_max =
+        variables.and_then(|response| learners_max(response.body())).unwrap_or(LEARNERS_MAX_DEFAULT);
     let metrics = client.http_get("/metrics").await.ok();
     let connected = metrics.map(|response| active_peers(response.body())).unwrap_or_default();
     let id = list.header.unwrap_or_default().cluster_id;

@@ -51,7 +51,7 @@ pub enum Step {
 /// Why a step cannot be taken.
 #[derive(Debug, PartialEq)]
 pub enum Obstacle {
-    /// It may end without the operator.
+    /// The obstacle may disappear without the operator, so the step is retried.
     Temporary(String),
     Permanent(String),
 }
@@ -69,7 +69,8 @@ pub fn next(
     let given = &request.member;
     let given_id = u64::from_str_radix(given, 16).ok();
     let is_existing_id = cluster.members.iter().any(|member| given_id == Some(member.id));
-    let is_meant = |id: u64, name: &str| given_id == Some(id) || !is_existing_id && name == given;
+    let is_meant = |id: u64, name: &str| given_id == Some(id) || (!is_existing_id && name == given);
+
     // The journal comes first, because the name may belong to the new member by now.
     let recorded = journal.iter().rfind(|record| is_meant(record.old_id, &record.old_name));
     if let Some(record) =
@@ -77,6 +78,7 @@ pub fn next(
     {
         match cluster.members.iter().find(|member| record.overlaps(member)) {
             Some(new) => return Ok((record.clone(), step_after_add(request, cluster, record, new)?)),
+            // That replacement is complete and its member is gone again, so the request is for a new one.
             None if record.is_done => {}
             None => {
                 let replacement = request.apply_to(record.clone());
@@ -85,6 +87,7 @@ pub fn next(
             }
         }
     }
+
     let meant: Vec<_> = cluster.members.iter().filter(|member| is_meant(member.id, &member.name)).collect();
     let old = match meant[..] {
         [old] => old,
@@ -97,6 +100,7 @@ pub fn next(
         }
         _ => return refuse(format!("several members match {given}; give an ID from `etcdctl member list`")),
     };
+
     let replacement = request.apply_to(Replacement {
         old_id: old.id,
         old_name: old.name.clone(),
@@ -115,24 +119,33 @@ fn step_after_add(
     record: &Replacement,
     new: &Member,
 ) -> Result<Step, Obstacle> {
-    let (given, id) = (&request.member, new.id);
+    let given = &request.member;
+    let id = new.id;
     let has_same_settings = request.apply_to(record.clone()) == *record;
-    match new.is_learner {
-        true if record.is_done => refuse(format!(
-            "{given} was replaced earlier, and learner {id:x} was added since; use `etcdctl member promote {id:x}`"
-        )),
-        true if has_same_settings => Ok(Step::Promote(id)),
-        true => refuse(format!(
-            "learner {id:x} already replaces {given} with other settings; omit --name and --peer-urls, or \
-             first run `etcdctl member remove {id:x}`"
-        )),
-        false if has_same_settings && cluster.statuses.contains_key(&id) => Ok(Step::Done(id)),
-        false => refuse(format!(
-            "{given} is already replaced by member {id:x}, which {}; to replace that too, run \
-             `etcdctl member replace {id:x}`",
-            if has_same_settings { "does not respond" } else { "has other settings" }
-        )),
+
+    if new.is_learner {
+        if record.is_done {
+            return refuse(format!(
+                "{given} was replaced earlier, and learner {id:x} was added since; use `etcdctl member promote {id:x}`"
+            ));
+        }
+        if !has_same_settings {
+            return refuse(format!(
+                "learner {id:x} already replaces {given} with other settings; omit --name and --peer-urls, or \
+                 first run `etcdctl member remove {id:x}`"
+            ));
+        }
+        return Ok(Step::Promote(id));
     }
+
+    if has_same_settings && cluster.statuses.contains_key(&id) {
+        return Ok(Step::Done(id));
+    }
+    let state = if has_same_settings { "does not respond" } else { "has other settings" };
+    refuse(format!(
+        "{given} is already replaced by member {id:x}, which {state}; to replace that too, run \
+         `etcdctl member replace {id:x}`"
+    ))
 }
 
 impl Request {
@@ -157,7 +170,8 @@ impl Cluster {
         self.statuses.get(&id).is_some_and(|status| status.errors.iter().any(|text| text == error))
     }
 
-    /// Fails during a dispute: the old member may be the witness that settles it, and the new one gets no copy.
+    /// Fails during a dispute: the old member may have the independent copy that settles it, and the new member gets no
+    /// copy of disputed data.
     pub fn check_undisputed(&self, step: &Step) -> Result<(), Obstacle> {
         let disputed = self.members.iter().filter(|member| self.reports(member.id, DISPUTED));
         let names: Vec<_> = disputed.map(|member| member.name.as_str()).collect();
@@ -188,6 +202,7 @@ impl Cluster {
                 "member {id:x} is connected to the leader; to replace it, stop it first"
             )));
         }
+
         let voters =
             Vec::from_iter(self.members.iter().filter(|member| !member.is_learner).map(|member| Voter {
                 id: member.id,
@@ -196,6 +211,7 @@ impl Cluster {
             }));
         let failed = voters.iter().filter(|voter| !voter.is_healthy && voter.id != id);
         let failed = Vec::from_iter(failed.map(|voter| format!("{:x}", voter.id)));
+
         let needs_all =
             ["3.4.", "3.5.", "3.6."].iter().any(|version| self.leader.version.starts_with(version));
         let risk = match checks::removal(&voters, id) {
@@ -209,6 +225,7 @@ impl Cluster {
             Ok(()) if needs_all && !failed.is_empty() => "etcd before 3.7 may refuse the new member",
             Ok(()) => return Ok(()),
         };
+
         Err(Obstacle::Temporary(format!(
             "{risk}: only {} of {} voting members respond and have a leader; first restore or remove \
              the other failed members [{}]",
