@@ -10,8 +10,8 @@ use proto::etcdserverpb::{AlarmMember, AlarmType};
 use crate::Error;
 use crate::record::damaged;
 
-/// The user in the entry with which a member raises NOSPACE for itself. It tells that entry from an operator's. No
-/// member checks the user of an alarm when it applies the entry.
+/// The user name in the entry with which a member raises NOSPACE for itself. The name distinguishes that entry from one
+/// that an operator has sent. Members do not check the permissions of this user when they apply an alarm.
 pub const QUOTA_USER: &str = "(quota)";
 
 /// The active alarms.

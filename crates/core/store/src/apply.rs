@@ -42,9 +42,10 @@ impl Store {
         decoded: &DecodedEntry,
         needs_response: impl FnOnce(u64) -> bool + Send,
     ) -> Outcome {
-        let revision = self.revision();
+        let revision_before = self.revision();
         let mut outcome = Outcome::new(0);
         outcome.is_replay = self.is_replay(entry.index);
+
         if entry.data.is_empty() {
             outcome.is_leader_start = true;
         } else if let Some(request) = &decoded.0 {
@@ -54,8 +55,9 @@ impl Store {
                 self.apply_leniently(entry, needs_response, &mut outcome)
             });
         }
+
         if !outcome.result.as_ref().is_err_and(ApplyError::is_fatal) {
-            self.assert_applied(entry.index, revision, &outcome);
+            self.assert_applied(entry.index, revision_before, &outcome);
             self.advance(entry.index, entry.term);
         }
         outcome
@@ -71,6 +73,7 @@ impl Store {
             "the events of entry {index} do not lead from revision {before} to {}",
             self.revision()
         );
+
         debug_assert!(
             outcome.events.as_ref().is_none_or(|events| events.revision == self.revision()),
             "the events of entry {index} have another revision than the store"
@@ -103,9 +106,11 @@ impl Store {
                 self.execute_request(&request, entry.index, needs_response, outcome);
                 // A client of this member cannot send more than `CLIENT_LEVELS_MAX` levels, so no client waits for this
                 // response. It is dropped here, because dropping it on another thread could overflow the stack.
-                if matches!(&request.kind, Kind::Txn(txn) if nested::levels_exceed(txn, nested::CLIENT_LEVELS_MAX))
-                    && outcome.result.is_ok()
-                {
+                let is_too_deep = match &request.kind {
+                    Kind::Txn(txn) => nested::levels_exceed(txn, nested::CLIENT_LEVELS_MAX),
+                    _ => false,
+                };
+                if is_too_deep && outcome.result.is_ok() {
                     outcome.result = Ok(Response::Nothing);
                 }
             }
@@ -152,12 +157,13 @@ impl Store {
     ) -> Result<Response, ApplyError> {
         self.check_alarms(&ctx.request.kind)?;
         self.check_permission(ctx, outcome)?;
+
         let exceeds_quota = !self.has_space(&ctx.request.kind);
         let response = self.dispatch(ctx, outcome)?;
+
         if exceeds_quota {
             // The request remains executed, because the data must not depend on the file size.
-            let nospace = pb::AlarmType::Nospace;
-            outcome.wants_nospace_alarm = !self.alarms.is_active(nospace);
+            outcome.wants_nospace_alarm = !self.alarms.is_active(pb::AlarmType::Nospace);
             return Err(ApplyError::NoSpace);
         }
         Ok(response)
@@ -176,6 +182,7 @@ impl Store {
                 _ => {}
             }
         }
+
         if self.alarms.is_active(pb::AlarmType::Nospace) {
             match kind {
                 Kind::Put(_) | Kind::LeaseGrant(_) => return Err(ApplyError::NoSpace),
@@ -190,6 +197,7 @@ impl Store {
         if !self.auth.enabled {
             return Ok(());
         }
+
         let permission = PermissionCheck::new(&self.auth, &self.shared.leases, ctx.request.identity());
         match &ctx.request.kind {
             Kind::Put(r) => permission.put(r),
@@ -197,7 +205,10 @@ impl Store {
             Kind::DeleteRange(r) => permission.delete_range(r),
             Kind::Txn(r) => {
                 let checked = permission.txn_with(self.emulation.checks_at(ctx.index), r);
-                checked.inspect_err(|_| outcome.is_contested = permission.is_contested(r))
+                if checked.is_err() {
+                    outcome.is_contested = permission.is_contested(r);
+                }
+                checked
             }
             Kind::LeaseRevoke(r) => permission.lease_keys_write(r.id),
             Kind::AuthEnable

@@ -73,7 +73,7 @@ const RANGES_PER_OP: usize = 3;
 /// Checks the number of operations and ranges of a txn, each operation, and that no key is changed twice.
 pub fn check_txn(r: &pb::TxnRequest, ops_max: usize) -> Result<(), ApplyError> {
     check_ops(r, ops_max)?;
-    if ranges(r) > ops_max.saturating_mul(RANGES_PER_OP) {
+    if count_ranges(r) > ops_max.saturating_mul(RANGES_PER_OP) {
         return Err(ApplyError::TooManyOps);
     }
     duplicates::check(&r.success)?;
@@ -112,7 +112,7 @@ pub fn is_txn_read_only(r: &pb::TxnRequest) -> bool {
 }
 
 /// Returns whether all operations are serializable ranges. Such a txn needs no linearizable read. Comparisons
-/// without operations do need one, because the client has not asked for an old result.
+/// without operations do need one, because the client has not accepted a stale result.
 #[must_use]
 pub fn is_txn_serializable(r: &pb::TxnRequest) -> bool {
     let serializable = |op: &pb::RequestOp| match &op.request {
@@ -142,11 +142,11 @@ fn check_ops(r: &pb::TxnRequest, ops_max: usize) -> Result<(), ApplyError> {
 }
 
 /// Returns the number of key ranges in a txn and its nested txns.
-fn ranges(r: &pb::TxnRequest) -> usize {
+fn count_ranges(r: &pb::TxnRequest) -> usize {
     let in_op = |op: &pb::RequestOp| match &op.request {
         Some(Op::RequestRange(r)) => usize::from(!r.range_end.is_empty()),
         Some(Op::RequestDeleteRange(r)) => usize::from(!r.range_end.is_empty()),
-        Some(Op::RequestTxn(r)) => ranges(r),
+        Some(Op::RequestTxn(r)) => count_ranges(r),
         Some(Op::RequestPut(_)) | None => 0,
     };
     let compared = r.compare.iter().filter(|compare| !compare.range_end.is_empty()).count();

@@ -5,6 +5,7 @@
 //!
 //! Passwords that were set under etcd 3.4 have another salt on each member. Set them again, or a member may be reported
 //! because of them.
+
 use std::sync::Arc;
 
 use backend::Bucket;
@@ -95,6 +96,7 @@ impl PinnedState {
     pub fn digest(&self, is_canceled: &dyn Fn() -> bool) -> Result<Option<Digest>, Error> {
         let Some(records) = self.keys.hash(is_canceled)? else { return Ok(None) };
         self.check_lookups()?;
+
         let passwords = self.auth.users.values().map(|user| &user.record.password);
         let alarms = self.alarms.list(AlarmType::None.into());
         Ok(Some(Digest {
@@ -116,7 +118,9 @@ impl PinnedState {
         let tx = &self.keys.tx;
         let problem = tx.check().into_iter().next();
         tx.advise_dont_need();
-        problem.map_or(Ok(()), Err)?;
+        if let Some(problem) = problem {
+            return Err(problem.into());
+        }
         Ok(tx.check_buckets()?)
     }
 
@@ -129,7 +133,7 @@ impl PinnedState {
             }
             _ => Err(damaged(Bucket::Lease, key, "not the record of this lease")),
         })?;
-        // Members hash negative ids first, and the bucket has them last.
+        // The digest lists negative ids first, whereas the bucket has them last.
         leases.sort_unstable();
         Ok(leases.into_iter().fold(Crc(0), |crc, (id, ttl)| crc.number(id).number(ttl)).0)
     }

@@ -1,6 +1,6 @@
-//! Recognizes the entries to which Go etcd may give another result. The numbers are those of the classes in
-//! docs/differences.md. A match starts a comparison, during which a Go member applies no writes, so an everyday error must
-//! not match.
+//! Recognizes the entries to which Go etcd may give a different result. docs/differences.md lists them in numbered
+//! classes. A match starts a comparison of the members, during which a Go member applies no writes. Common errors must
+//! therefore not match.
 
 use proto::authpb;
 use proto::etcdserverpb as pb;
@@ -20,29 +20,32 @@ impl Store {
         let error = outcome.result.as_ref().err();
         let is_denied = error.is_some_and(is_denial);
 
-        // 2
+        // Class 2: a denied request during NOSPACE.
         if is_denied && self.alarms.is_active(pb::AlarmType::Nospace) && admits_older() {
             return true;
         }
+
         match (kind, error) {
-            // 1
+            // Class 1: during NOSPACE, a txn whose puts are all nested.
             (Kind::Txn(r), Some(ApplyError::NoSpace)) => {
                 !r.success.iter().chain(&r.failure).filter_map(|op| op.request.as_ref()).any(is_put)
             }
-            // 3 and 4, and the checks of a release that this member does not emulate
+            // Classes 3 and 4: a reversed range or a forbidden get. Also the checks of a release that this member does not
+            // emulate.
             (Kind::Txn(r), _) if is_denied => {
                 let is_listed = has_reversed_range(r) || has_op(r, is_get) || outcome.is_contested;
                 is_listed && may_write(r) && admits_older()
             }
-            // 4
+            // Class 4: a txn that writes and has a get at an unavailable revision.
             (Kind::Txn(r), Some(ApplyError::Compacted | ApplyError::FutureRevision)) => {
                 may_write(r) && admits_older()
             }
-            // 3 and 7
+            // Class 3: a reversed range. Class 7: a put into an open-ended delete.
             (Kind::Txn(r), None) => {
-                self.auth.enabled && admits_older() && has_reversed_range(r) || puts_into_open_ended_delete(r)
+                let may_be_denied = self.auth.enabled && admits_older() && has_reversed_range(r);
+                may_be_denied || puts_into_open_ended_delete(r)
             }
-            // 6
+            // Class 6: a grant for a reversed range.
             (Kind::RoleGrantPermission(r), _) => {
                 r.perm.as_ref().is_some_and(|p| is_reversed(&p.key, &p.range_end))
             }

@@ -1,7 +1,8 @@
 //! Which release of Go etcd decides the checks of a txn (docs/switching.md#stricter-permissions).
 //!
-//! Older releases execute txns that newer ones refuse, and the log does not say which has written it. So the operator
-//! chooses. The database keeps each choice with its first entry, so that every replay gives the original results.
+//! Older releases execute txns that newer ones refuse, and the log does not record which release has written an entry.
+//! The operator therefore chooses the release. The database keeps each choice with the index of its first entry, so
+//! that every replay gives the original results.
 
 use std::fmt;
 use std::sync::Arc;
@@ -93,7 +94,7 @@ impl Store {
         })
     }
 
-    /// Lets [`Store::chosen_release`] apply from the entry `first` on. Returns whether that is a change.
+    /// Applies [`Store::chosen_release`] from the entry `first` on. Returns whether the stored choices have changed.
     pub fn emulate_from(&mut self, first: u64) -> bool {
         self.choose(first, self.chosen_release())
     }
@@ -101,7 +102,8 @@ impl Store {
     /// Returns the choices that outlast a snapshot of the leader. A new member without a choice follows the leader.
     #[must_use]
     pub fn own_emulation(&self) -> Option<Emulation> {
-        (self.position.index > 0 || self.options.emulated_release.is_some()).then(|| self.emulation().clone())
+        let has_own = self.position.index > 0 || self.options.emulated_release.is_some();
+        has_own.then(|| self.emulation().clone())
     }
 
     /// Gives a received database the [`Store::own_emulation`] of the one that it replaces.

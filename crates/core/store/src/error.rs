@@ -169,13 +169,15 @@ impl ApplyError {
 pub fn describe_damaged_value(value: &mvcc::DamagedValue) -> String {
     // The text must fit into the headers of a response.
     const KEY_BYTES_MAX: usize = 512;
-    let key = match value.key.len() > KEY_BYTES_MAX {
-        true => format!("that begins with {}", golang::quote(&value.key[..KEY_BYTES_MAX])),
-        false => golang::quote(&value.key),
+    let key = if value.key.len() > KEY_BYTES_MAX {
+        format!("that begins with {}", golang::quote(&value.key[..KEY_BYTES_MAX]))
+    } else {
+        golang::quote(&value.key)
     };
-    let remedy = match value.is_current {
-        true => "overwrite or delete the key without --prev-kv, and then compact",
-        false => "the key has changed since, so just compact",
+    let remedy = if value.is_current {
+        "overwrite or delete the key without --prev-kv, and then compact"
+    } else {
+        "the key has changed since, so just compact"
     };
     format!("damaged value of the key {key} at revision {}: {remedy} at the current revision", value.revision)
 }

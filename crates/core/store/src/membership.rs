@@ -28,15 +28,18 @@ pub(crate) fn load(backend: &Backend) -> Result<Members, Error> {
         let member: Member = serde_json::from_slice(&value).map_err(|e| damaged(Bucket::Members, &key, e))?;
         members.list.insert(id, Member { id, ..member });
     }
+
     for record in backend.range(Bucket::MembersRemoved, b"", None) {
         let (key, _) = record?;
         members.removed.insert(bucket_id(Bucket::MembersRemoved, &key)?);
     }
+
     if let Some(value) = backend.get(Bucket::Cluster, cluster::VERSION)? {
         let version = std::str::from_utf8(&value).ok().and_then(Version::parse);
         let bad = || damaged(Bucket::Cluster, cluster::VERSION, "not a version");
         members.cluster_version = Some(version.ok_or_else(bad)?);
     }
+
     if let Some(value) = backend.get(Bucket::Cluster, cluster::DOWNGRADE)? {
         members.downgrade =
             serde_json::from_slice(&value).map_err(|e| damaged(Bucket::Cluster, cluster::DOWNGRADE, e))?;
@@ -76,6 +79,7 @@ impl Store {
             }
         }
         seeded.downgrade = self.members.downgrade.clone();
+
         self.members = Arc::new(seeded);
         self.is_seeded = true;
         self.publish_members();
@@ -85,7 +89,8 @@ impl Store {
     /// Replaces members that an old release of etcd has stored wrongly. The next commit writes them.
     pub fn correct_members(&mut self, members: Members) {
         self.set_conf_state(members.conf_state());
-        (self.members, self.is_seeded) = (Arc::new(members), false);
+        self.members = Arc::new(members);
+        self.is_seeded = false;
         self.write_seeded_members();
         self.publish_members();
     }
@@ -93,7 +98,8 @@ impl Store {
     /// Returns whether the database already contains the changes of an entry. The first new entry ends the replay.
     pub(crate) fn is_replay(&mut self, index: u64) -> bool {
         let is_replay = index <= self.position.index;
-        if !is_replay && std::mem::take(&mut self.is_seeded) {
+        if !is_replay && self.is_seeded {
+            self.is_seeded = false;
             self.write_seeded_members();
         }
         is_replay
@@ -108,6 +114,7 @@ impl Store {
                 self.backend.delete(Bucket::Members, &key);
             }
         }
+
         for member in self.members.list.values() {
             put_member(&mut self.backend, member);
             // A restore by etcd 3.4 can revive the id of a removed member.
@@ -150,16 +157,23 @@ impl Store {
             removed_self: false,
             is_replay,
         };
+
         if !is_replay || self.is_seeded {
             match plan(&self.members, change, self.options.learners_max) {
                 Ok(planned) => {
-                    self.execute(&planned, !is_replay);
-                    // Stored in the same transaction as the consistent index of this entry. Raft returns the same
-                    // configuration afterwards.
+                    let id = update(Arc::make_mut(&mut self.members), &planned);
+                    if !is_replay {
+                        self.write_member(id);
+                    }
+                    self.publish_members();
+
+                    // The configuration is stored in the same transaction as the consistent index of this entry. Raft
+                    // returns the same configuration afterwards.
                     if !is_replay {
                         let state = self.members.conf_state().to_json().into();
                         self.put_meta(meta::CONF_STATE, state);
                     }
+
                     outcome.to_raft = true;
                     outcome.removed_self =
                         matches!(planned, MemberChange::Removed { id } if id == self.options.member_id);
@@ -168,6 +182,7 @@ impl Store {
                 Err(refused) => outcome.result = Err(refused),
             }
         }
+
         if outcome.result.is_ok() {
             outcome.result = Ok(self.members.list.values().cloned().collect());
         }
@@ -189,18 +204,15 @@ impl Store {
         Ok(())
     }
 
-    fn execute(&mut self, change: &MemberChange, write: bool) {
-        let id = update(Arc::make_mut(&mut self.members), change);
-        if write {
-            if let Some(member) = self.members.list.get(&id) {
-                put_member(&mut self.backend, member);
-            } else {
-                let key = golang::hex(id);
-                self.backend.delete(Bucket::Members, key.as_bytes());
-                self.backend.put(Bucket::MembersRemoved, key.into(), Bytes::from_static(REMOVED));
-            }
+    /// Stores the current record of a member, or its removal if it is no longer listed.
+    fn write_member(&mut self, id: u64) {
+        if let Some(member) = self.members.list.get(&id) {
+            put_member(&mut self.backend, member);
+        } else {
+            let key = golang::hex(id);
+            self.backend.delete(Bucket::Members, key.as_bytes());
+            self.backend.put(Bucket::MembersRemoved, key.into(), Bytes::from_static(REMOVED));
         }
-        self.publish_members();
     }
 
     /// Advances the consistent index after an entry was applied.
@@ -223,11 +235,13 @@ impl Store {
         // binary was replaced by an older one.
         crate::store::check_cluster_version(Some(version), self.options.emulated_version)
             .map_err(|e| ApplyError::Fatal(crate::FatalKind::UnsupportedEntry, e.to_string()))?;
+
         let before = Arc::make_mut(&mut self.members).cluster_version.replace(version);
         self.publish_members();
         if outcome.is_replay {
             return Ok(());
         }
+
         self.backend.put(Bucket::Cluster, Bytes::from_static(cluster::VERSION), version.to_string().into());
         self.end_outgrown_emulation(self.position.index + 1);
         if before != Some(version) {
@@ -254,6 +268,7 @@ impl Store {
             let what = format!("attributes of unknown member {:x}", r.member_id);
             return Err(ApplyError::InvalidEntry(what));
         };
+
         member.name = attributes.name;
         member.client_urls = attributes.client_urls;
         if !outcome.is_replay {
@@ -274,6 +289,7 @@ impl Store {
         }
         let target_version = if r.enabled { r.ver.clone() } else { String::new() };
         let downgrade = Downgrade { target_version, enabled: r.enabled };
+
         if !outcome.is_replay {
             self.backend.put(
                 Bucket::Cluster,
@@ -339,13 +355,15 @@ pub(crate) fn plan(
             change.r#type.unwrap_or(0)
         )));
     };
+
     match kind {
         Type::ConfChangeAddNode | Type::ConfChangeAddLearnerNode => {
             let context = context(change)?;
             let is_learner = kind == Type::ConfChangeAddLearnerNode;
-            match context.is_promote {
-                true => plan_promotion(members, id, is_learner),
-                false => plan_addition(members, Member { is_learner, ..context.member }, learners_max),
+            if context.is_promote {
+                plan_promotion(members, id, is_learner)
+            } else {
+                plan_addition(members, Member { is_learner, ..context.member }, learners_max)
             }
         }
         Type::ConfChangeRemoveNode => match members.list.get(&id) {

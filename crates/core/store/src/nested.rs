@@ -26,7 +26,7 @@ const LEVEL_STACK_BYTES: usize = 52 << 10;
 const LEVELS_MAX: usize = 5_000;
 /// Pause between attempts to create a thread with a large stack.
 const THREAD_RETRY_INTERVAL: Duration = Duration::from_millis(20);
-/// Failed attempts per report: ten seconds.
+/// Number of failed attempts between two reports. They take ten seconds.
 const ATTEMPTS_PER_REPORT: u64 = 500;
 /// Minimum size of an encoded level.
 const LEVEL_BYTES: usize = 4;
@@ -69,7 +69,9 @@ pub fn decode_txn(data: &[u8]) -> Result<pb::TxnRequest, DecodeTxnError> {
 /// Decodes a canonical `InternalRaftRequest` with a txn that is nested too deeply for prost.
 pub(crate) fn decode_internal(mut rest: Bytes) -> Result<pb::InternalRaftRequest, DecodeTxnError> {
     const TXN: u32 = 6;
-    let (mut txn, mut others) = (BytesMut::new(), BytesMut::new());
+
+    let mut txn = BytesMut::new();
+    let mut others = BytesMut::new();
     while rest.has_remaining() {
         let field = rest.clone();
         let (number, wire) = decode_key(&mut rest)?;
@@ -81,6 +83,7 @@ pub(crate) fn decode_internal(mut rest: Bytes) -> Result<pb::InternalRaftRequest
             others.extend_from_slice(&field[..field.len() - rest.len()]);
         }
     }
+
     let txn = Some(decode_levels(txn.freeze(), usize::MAX)?);
     Ok(pb::InternalRaftRequest { txn, ..pb::InternalRaftRequest::decode(others)? })
 }
@@ -99,12 +102,14 @@ fn decode_levels(rest: Bytes, levels_max: usize) -> Result<pb::TxnRequest, Decod
     const COMPARE: u32 = 1;
     const SUCCESS: u32 = 2;
     const TXN: u32 = 4;
+
     let mut parents: Vec<Level> = Vec::new();
     let mut level = Level { rest, ..Level::default() };
     loop {
         if let Some((op, rest, _)) = &mut level.op
             && rest.has_remaining()
         {
+            // Decode the next field of the current operation. A nested txn opens a new level.
             let field = rest.clone();
             let (number, _) = decode_key(rest)?;
             let body = delimited(rest).ok_or(Malformed::WireFormat)?;
@@ -122,9 +127,11 @@ fn decode_levels(rest: Bytes, levels_max: usize) -> Result<pb::TxnRequest, Decod
             };
             parents.push(std::mem::replace(&mut level, Level { txn, rest: body, op: None }));
         } else if let Some((op, _, succeeds)) = level.op.take() {
+            // The current operation is complete.
             let branch = if succeeds { &mut level.txn.success } else { &mut level.txn.failure };
             branch.push(op);
         } else if level.rest.has_remaining() {
+            // Decode the next field of this txn.
             let (number, _) = decode_key(&mut level.rest)?;
             let body = delimited(&mut level.rest).ok_or(Malformed::WireFormat)?;
             match number {
@@ -132,6 +139,7 @@ fn decode_levels(rest: Bytes, levels_max: usize) -> Result<pb::TxnRequest, Decod
                 _ => level.op = Some((pb::RequestOp::default(), body, number == SUCCESS)),
             }
         } else {
+            // This txn is complete. It becomes the current operation of its parent.
             let txn = level.txn;
             let Some(parent) = parents.pop() else { return Ok(txn) };
             level = parent;
@@ -156,7 +164,8 @@ fn delimited(rest: &mut Bytes) -> Option<Bytes> {
     (len <= rest.len()).then(|| rest.split_to(len))
 }
 
-/// Sets the function that receives the reason while an entry waits for a thread. The first call in a process counts.
+/// Sets the function that receives the reason while an entry waits for a thread. Only the first call in a process has an
+/// effect.
 pub fn report_stalls_to(report: fn(&str)) {
     REPORT_STALL.get_or_init(|| report);
 }
@@ -164,12 +173,15 @@ pub fn report_stalls_to(report: fn(&str)) {
 /// Like [`try_on_large_stack`], but waits until the thread can be created: all members apply the entry, so a lack of
 /// threads or memory must not end a member.
 pub(crate) fn on_large_stack<T: Send>(len: usize, work: impl FnOnce() -> T + Send) -> T {
-    let (mut work, mut failures) = (Some(work), 0u64);
+    let mut work = Some(work);
+    let mut failures = 0u64;
     loop {
         match try_on_large_stack(len, || work.take().map(|work| work())) {
             Ok(result) => return result.expect("only one thread runs it"),
             Err(reason) if failures.is_multiple_of(ATTEMPTS_PER_REPORT) => {
-                REPORT_STALL.get().inspect(|report| report(&reason));
+                if let Some(report) = REPORT_STALL.get() {
+                    report(&reason);
+                }
             }
             Err(_) => {}
         }

@@ -21,7 +21,7 @@ pub struct Options {
     pub txn_response_bytes: usize,
     /// The etcd version (3.5, 3.6 or 3.7) with which this member stays compatible.
     pub emulated_version: Version,
-    /// The patch release that the operator has named. It counts from [`crate::Store::emulate_from`] on.
+    /// The patch release that the operator has chosen. It takes effect with [`crate::Store::emulate_from`].
     pub emulated_release: Option<golang::Release>,
     /// Feature gate LeaseCheckpointPersist: store remaining TTLs even if the cluster version is below 3.6.
     pub lease_checkpoint_persist: bool,

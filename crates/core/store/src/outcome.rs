@@ -233,12 +233,13 @@ pub enum MemberChange {
     Updated(Member),
 }
 
-/// The keys that the end of a lease has deleted.
+/// The keys that were deleted when a lease was revoked.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct RevokedKeys {
-    /// Their number.
+    /// Number of deleted keys.
     pub count: usize,
-    /// All of them in order. If they have more than [`RevokedKeys::SAMPLE_BYTES`], only that many and the last one.
+    /// The keys in order. If they exceed [`RevokedKeys::SAMPLE_BYTES`], this holds only the first ones up to about that
+    /// size, followed by the last key.
     pub sample: Vec<Bytes>,
 }
 

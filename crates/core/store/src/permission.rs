@@ -26,6 +26,7 @@ pub(crate) fn may_write(r: &pb::TxnRequest) -> bool {
     has_op(r, |op| matches!(op, Op::RequestPut(_) | Op::RequestDeleteRange(_)))
 }
 
+/// Returns whether the releases of Go etcd differ in how they check the permissions for an operation.
 fn is_checked_differently(op: &Op) -> bool {
     match op {
         Op::RequestPut(put) => put.prev_kv || put.lease != 0,
@@ -91,19 +92,21 @@ impl<'a> PermissionCheck<'a> {
     /// Like [`Self::txn`], but also refuses what Go etcd 3.5 or 3.6 might refuse.
     pub fn txn_for_older_members(&self, r: &pb::TxnRequest) -> Result<(), ApplyError> {
         self.txn(r)?;
-        match self.auth.enabled && crate::divergence::has_reversed_range(r) {
-            true => self.auth.check_reversed_range(self.identity),
-            false => Ok(()),
+        if self.auth.enabled && crate::divergence::has_reversed_range(r) {
+            self.auth.check_reversed_range(self.identity)
+        } else {
+            Ok(())
         }
     }
 
-    /// Returns whether an older release of Go etcd may write for a refused Txn.
+    /// Returns whether an older release of Go etcd may execute the writes of a Txn that this member refuses.
     #[cold]
     pub(crate) fn is_contested(&self, r: &pb::TxnRequest) -> bool {
         may_write(r) && self.txn_with(TxnChecks::TopLevel, r).is_ok()
     }
 
-    /// Returns false if this state proves that a Txn which was applied earlier passed all checks, or none.
+    /// Returns whether the releases of Go etcd may have disagreed on the permissions for a Txn that was applied earlier.
+    /// Returns false only if the current state proves that the Txn passed the checks of all releases, or of none.
     pub(crate) fn may_have_been_contested(&self, r: &pb::TxnRequest) -> bool {
         if !may_write(r) || !has_op(r, is_checked_differently) {
             return false;
@@ -119,6 +122,7 @@ impl<'a> PermissionCheck<'a> {
         self.txn(r).is_err() || has_op(r, |op| matches!(op, Op::RequestPut(put) if put.lease != 0))
     }
 
+    /// Checks a Txn as a release of Go etcd with these `checks` does.
     pub(crate) fn txn_with(&self, checks: TxnChecks, r: &pb::TxnRequest) -> Result<(), ApplyError> {
         for compare in &r.compare {
             self.read(&compare.key, &compare.range_end)?;

@@ -6,11 +6,14 @@ use proto::etcdserverpb::request_op::Request as Op;
 
 /// Default quota of etcd.
 pub const QUOTA_DEFAULT_BYTES: u64 = 2 * 1024 * 1024 * 1024;
+/// Bytes that a lease is charged against the quota.
 const LEASE_COST: u64 = 64;
+/// Bytes that a put is charged in addition to its key and value.
 const KEY_COST: u64 = 256;
 
-/// Deletes with fewer bytes of tombstones always fit, and a full database has this much room for them.
+/// A delete whose tombstones are smaller than this always fits, even if the database is full.
 const SMALL_DELETE_BYTES: u64 = 1_000_000;
+/// Minimum number of bytes by which deletes may exceed the limit of the volumes.
 const DELETE_BYTES_MIN: u64 = 8_000_000;
 /// The old WAL segments of a member with the default `--max-wals`.
 const OLD_LOG_BYTES: u64 = 5 * disk::SEGMENT_BYTES_MAX;
@@ -22,7 +25,8 @@ pub struct Quota {
     pub configured_bytes: Option<u64>,
     /// The largest database that the volumes of a quorum hold, or `None` if that is unknown.
     pub volume_limit_bytes: Option<u64>,
-    /// The space that the tombstones of all existing keys will take. A lease can end at any time, and nobody can refuse that.
+    /// The space that the tombstones of all existing keys will take. It is reserved, because a lease can expire at any
+    /// time and the deletion of its keys cannot be refused.
     pub tombstone_bytes: u64,
 }
 
@@ -42,10 +46,12 @@ impl Quota {
         Quota { tombstone_bytes: 0, ..self }
     }
 
-    /// Returns the part of the volumes' limit that puts may fill. Half of the room for deletes is left for writes in progress.
+    /// Returns the part of the volumes' limit that puts may fill. Tombstones may use half of the headroom for deletes.
+    /// The other half is left for writes in progress.
     pub(crate) fn usable_bytes(self) -> Option<u64> {
         let limit = self.volume_limit_bytes?;
-        Some(limit.saturating_sub(self.tombstone_bytes.saturating_sub(delete_room_bytes(limit) / 2)))
+        let reserved_bytes = self.tombstone_bytes.saturating_sub(delete_headroom_bytes(limit) / 2);
+        Some(limit.saturating_sub(reserved_bytes))
     }
 
     /// Returns the quota in force, unless it is disabled.
@@ -83,17 +89,17 @@ impl Quota {
         let Some(limit) = self.configured_bytes.and(self.volume_limit_bytes) else { return u64::MAX };
         // A delete is written faster than old segments are purged.
         let old_log_bytes = (limit.saturating_sub(size_bytes) / 2).min(OLD_LOG_BYTES);
-        let file_bytes_max = limit - old_log_bytes + delete_room_bytes(limit);
+        let file_bytes_max = limit - old_log_bytes + delete_headroom_bytes(limit);
         file_bytes_max.saturating_sub(in_use_bytes).max(segment_bytes(limit)).max(SMALL_DELETE_BYTES)
     }
 }
 
 /// Returns by how much deletes may exceed the limit of the volumes.
-fn delete_room_bytes(volume_limit_bytes: u64) -> u64 {
+fn delete_headroom_bytes(volume_limit_bytes: u64) -> u64 {
     4 * segment_bytes(volume_limit_bytes) + DELETE_BYTES_MIN
 }
 
-/// Returns at most the size of the WAL segments on a volume with this limit.
+/// Returns an upper bound for the size of a WAL segment on a volume with this limit.
 fn segment_bytes(volume_limit_bytes: u64) -> u64 {
     (volume_limit_bytes / 64).min(disk::SEGMENT_BYTES_MAX)
 }
@@ -125,7 +131,7 @@ pub fn txn_cost(r: &pb::TxnRequest) -> u64 {
     branch_cost(&r.success).max(branch_cost(&r.failure))
 }
 
-/// Returns whether a Txn has puts, and all of them are nested. Some releases of Go etcd count none of those.
+/// Returns whether a Txn has puts, and all of them are nested. Some releases of Go etcd do not charge nested puts.
 #[must_use]
 pub fn has_only_nested_puts(r: &pb::TxnRequest) -> bool {
     let is_put = |op: &pb::RequestOp| matches!(op.request, Some(Op::RequestPut(_)));

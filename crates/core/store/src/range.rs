@@ -54,5 +54,7 @@ pub fn response(result: RangeResult) -> Result<pb::RangeResponse, prost::DecodeE
 pub fn previous_value(reader: &mvcc::KvReader, kv: &proto::mvccpb::KeyValue) -> Option<bytes::Bytes> {
     let request =
         pb::RangeRequest { key: kv.key.clone(), revision: kv.mod_revision - 1, ..Default::default() };
-    Some(response(reader.range(&query(&request)).ok()?).ok()?.kvs.pop()?.value)
+    let result = reader.range(&query(&request)).ok()?;
+    let previous = response(result).ok()?.kvs.pop()?;
+    Some(previous.value)
 }

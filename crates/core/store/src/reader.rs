@@ -21,8 +21,10 @@ use crate::{ApplyError, Emulation, Member, MemberChange, Members, Options, Versi
 
 /// Number of finished compactions for which details are kept.
 const COMPACTIONS_MAX: usize = 10;
-/// More than the write buffers hold. It spares most writes the cost of measuring them.
+/// An upper bound for the size of the write buffers. With it, most writes need not measure the buffers.
 const BUFFERED_BYTES_MAX: u64 = 1 << 30;
+/// The size of the write buffers is reported in whole pages of this size.
+const REPORTED_PAGE_BYTES: u64 = 4096;
 
 /// State that the apply thread publishes to readers.
 pub(crate) struct Shared {
@@ -277,7 +279,7 @@ impl StoreReader {
     #[must_use]
     pub fn reported_sizes(&self) -> (u64, u64) {
         let tx = self.backend.read();
-        let in_use = tx.size_in_use() + tx.buffered_bytes() / 4096 * 4096;
+        let in_use = tx.size_in_use() + tx.buffered_bytes() / REPORTED_PAGE_BYTES * REPORTED_PAGE_BYTES;
         (tx.size().max(in_use), in_use)
     }
 
@@ -290,7 +292,7 @@ impl StoreReader {
         Quota { volume_limit_bytes, tombstone_bytes, ..Quota::new(self.shared.options.quota_bytes) }
     }
 
-    /// Sets [`Quota::volume_limit_bytes`]. This changes the result of no entry.
+    /// Sets [`Quota::volume_limit_bytes`]. The limit does not affect the result of any entry.
     pub fn set_volume_limit(&self, bytes: Option<u64>) {
         self.shared.volume_limit_bytes.store(bytes.unwrap_or(u64::MAX), Ordering::Relaxed);
     }
@@ -305,21 +307,27 @@ impl StoreReader {
     /// proposed.
     #[must_use]
     pub fn has_space(&self, cost_bytes: u64) -> bool {
-        let (quota, size_bytes) = (self.quota(), self.size_bytes());
+        let quota = self.quota();
+        let size_bytes = self.size_bytes();
+        if !quota.has_space(|| self.backend.charged_size(), cost_bytes) {
+            return false;
+        }
+        if cost_bytes == 0 {
+            return true;
+        }
+
         // As in etcd, the write buffers may exceed the quota. They must not exceed the volumes.
-        let fits_volumes = |limit: u64| {
-            size_bytes + BUFFERED_BYTES_MAX < limit || self.reported_sizes().0 + cost_bytes < limit
-        };
-        quota.has_space(|| self.backend.charged_size(), cost_bytes)
-            && (cost_bytes == 0 || quota.configured_bytes.and(quota.usable_bytes()).is_none_or(fits_volumes))
+        let Some(limit) = quota.configured_bytes.and(quota.usable_bytes()) else { return true };
+        size_bytes + BUFFERED_BYTES_MAX < limit || self.reported_sizes().0 + cost_bytes < limit
     }
 
     /// Returns how many bytes of tombstones a delete may add now, or `None` if even those of all keys fit.
     #[must_use]
     pub fn tombstone_bytes_max(&self) -> Option<u64> {
         let (size_bytes, in_use_bytes) = self.reported_sizes();
+        let bytes_max = self.quota().tombstone_bytes_max(size_bytes, in_use_bytes);
         // A tombstone is shorter than the record of its key, but its estimate may be up to twice that.
-        Some(self.quota().tombstone_bytes_max(size_bytes, in_use_bytes)).filter(|max| *max < 2 * in_use_bytes)
+        (bytes_max < 2 * in_use_bytes).then_some(bytes_max)
     }
 
     /// Checks permissions. `check` calls the method of [`PermissionCheck`] for the request.
@@ -340,13 +348,15 @@ impl StoreReader {
     pub fn may_have_been_contested(&self, data: &Bytes) -> bool {
         let auth = self.auth();
         let leases = &self.shared.leases;
-        let judge = |request: Request| {
+        let is_contested = |request: Request| {
             let permission = PermissionCheck::new(&auth, leases, request.identity());
             matches!(&request.kind, Kind::Txn(txn) if permission.may_have_been_contested(txn))
         };
         match Request::decode(data) {
-            Some(request) => judge(request),
-            None => nested::on_large_stack(data.len(), || Request::decode_leniently(data).is_ok_and(judge)),
+            Some(request) => is_contested(request),
+            None => {
+                nested::on_large_stack(data.len(), || Request::decode_leniently(data).is_ok_and(is_contested))
+            }
         }
     }
 

@@ -120,6 +120,7 @@ impl Request {
         {
             return Ok(request);
         }
+
         let canonical = lenient::canonicalize::<pb::InternalRaftRequest>(data, InvalidUtf8::Replace)
             .map_err(|error| format!("failed to decode entry: {error}"))?;
         let request = pb::InternalRaftRequest::decode(canonical.clone())
@@ -160,7 +161,8 @@ impl Request {
 
     /// Converts a v2 request. Members of etcd 3.5 used it to publish member attributes and the cluster version.
     fn from_v2(r: &pb::Request) -> Result<Self, String> {
-        let (method, path) = (r.method(), r.path());
+        let method = r.method();
+        let path = r.path();
         let kind = match path.strip_prefix("/0/members/").and_then(|rest| rest.strip_suffix("/attributes")) {
             Some(id) if method == "PUT" => {
                 let member_id = parse_hex_id(id)
@@ -188,19 +190,27 @@ fn is_cheap_delete(delete: &pb::DeleteRangeRequest) -> bool {
 /// Returns whether a txn is a compare-and-swap like those of Kubernetes: it compares one key in the index and changes
 /// one key, or else gets one.
 fn is_cheap_txn(r: &pb::TxnRequest) -> bool {
-    let is_cheap_branch = |ops: &[pb::RequestOp], may_read: bool| match ops {
-        [] => true,
-        [op] => match &op.request {
-            Some(Op::RequestPut(put)) => !reads_previous(put),
-            Some(Op::RequestDeleteRange(delete)) => is_cheap_delete(delete),
-            Some(Op::RequestRange(range)) => may_read && range.range_end.is_empty(),
-            Some(Op::RequestTxn(_)) | None => false,
-        },
-        _ => false,
+    let has_cheap_compare =
+        matches!(&r.compare[..], [compare] if compare.range_end.is_empty() && txn::is_indexed(compare));
+    let is_cheap_change = |op: &Op| match op {
+        Op::RequestPut(put) => !reads_previous(put),
+        Op::RequestDeleteRange(delete) => is_cheap_delete(delete),
+        Op::RequestRange(_) | Op::RequestTxn(_) => false,
     };
-    matches!(&r.compare[..], [compare] if compare.range_end.is_empty() && txn::is_indexed(compare))
-        && is_cheap_branch(&r.success, false)
-        && is_cheap_branch(&r.failure, true)
+    let is_single_get = |op: &Op| matches!(op, Op::RequestRange(range) if range.range_end.is_empty());
+
+    has_cheap_compare
+        && is_empty_or_single(&r.success, is_cheap_change)
+        && is_empty_or_single(&r.failure, |op| is_cheap_change(op) || is_single_get(op))
+}
+
+/// Returns whether a branch is empty or consists of one matching operation.
+fn is_empty_or_single(ops: &[pb::RequestOp], is_match: impl FnOnce(&Op) -> bool) -> bool {
+    match ops {
+        [] => true,
+        [op] => op.request.as_ref().is_some_and(is_match),
+        _ => false,
+    }
 }
 
 /// Checks a request that another member has forwarded to this one for proposal. `own` is the version of this member.
@@ -282,8 +292,11 @@ fn decode_write(data: &Bytes) -> Option<Request> {
     const PUT: u32 = 4;
     const TXN: u32 = 6;
     const HEADER: u32 = 100;
+
     let mut rest = data.clone();
-    let (mut id, mut header, mut kind) = (0, None::<pb::RequestHeader>, None);
+    let mut id = 0;
+    let mut header: Option<pb::RequestHeader> = None;
+    let mut kind = None;
     while rest.has_remaining() {
         match decode_key(&mut rest).ok()? {
             (ID, WireType::Varint) => id = decode_varint(&mut rest).ok()?,
@@ -293,6 +306,7 @@ fn decode_write(data: &Bytes) -> Option<Request> {
             _ => return None,
         }
     }
+
     let header = header?;
     let id = if id != 0 { id } else { header.id };
     Some(Request { id, user: header.username, auth_revision: header.auth_revision, kind: kind? })

@@ -45,7 +45,7 @@ pub(crate) struct Position {
     pub term: u64,
 }
 
-/// What a database says about its place in a cluster.
+/// The position and the membership that a database records.
 #[derive(Clone, Debug)]
 pub struct Inspection {
     /// The consistent index.
@@ -56,7 +56,7 @@ pub struct Inspection {
     pub members: Members,
     /// The configuration after the last conf change. After a restore, it is that of the old cluster.
     pub conf_state: Option<ConfState>,
-    /// Whether the file has the format of etcd 3.5 or older, whose true members are in the v2 store.
+    /// Whether the file has the format of etcd 3.5 or older, where the v2 store has the authoritative members.
     pub is_legacy: bool,
 }
 
@@ -91,14 +91,14 @@ impl Store {
         Ok(())
     }
 
-    /// Finds the damage for which [`Store::open`] would refuse a database, without the memory for an index.
+    /// Finds the damage for which [`Store::open`] would refuse a database, without building the index in memory.
     pub fn inspect(mut backend: Backend) -> Result<Inspection, Error> {
         Store::check_tables(&mut backend)?;
         mvcc::check_records(&backend.read())?;
         Inspection::of(&backend)
     }
 
-    /// Like [`Store::inspect`], but returns the hash of the readable records, which takes no second pass.
+    /// Like [`Store::inspect`], but returns the hash of the readable records, which is computed in the same pass.
     pub fn inspect_and_hash(mut backend: Backend) -> Result<u32, Error> {
         Store::check_tables(&mut backend)?;
         let readable = mvcc::hash_readable_records(&backend.read())?;
@@ -118,14 +118,18 @@ impl Store {
         let storage_version = check_storage_version(&backend, options.emulated_version)?;
         let kv = Kv::open_with_quotas(&mut backend, &options.prefix_quotas)?;
         kv.check_complete()?;
+
         let (mut leases, alarms, auth) = load_tables(&mut backend, options.lease_ttl_min)?;
         kv.for_each_leased(|key, lease| leases.move_key(key, 0, lease));
         let leases = Mutex::new(leases);
-        let (alarms, auth) = (Arc::new(alarms), Arc::new(auth));
+        let alarms = Arc::new(alarms);
+        let auth = Arc::new(auth);
+
         let members = Arc::new(membership::load(&backend)?);
         check_cluster_version(members.cluster_version, options.emulated_version)?;
         let position = load_position(&backend)?;
         let emulation = Arc::new(Emulation::load(&backend)?);
+
         let compaction_done = if kv.is_compacting() { -1 } else { kv.compact_revision() };
         let shared = Arc::new(Shared {
             options: options.clone(),
@@ -142,6 +146,7 @@ impl Store {
             leases,
             storage_version: Mutex::new(storage_version),
         });
+
         Ok(Self {
             backend,
             kv,
@@ -181,21 +186,29 @@ impl Store {
         opened.inherit_emulation(self.own_emulation());
         opened.write_position();
         let Store { backend, kv, shared, auth, members, alarms, emulation, position, written, .. } = opened;
+
         // Replace permissions first, so that new data is never read with old permissions.
         self.auth = auth;
         self.publish_auth();
+
         self.kv.replace(kv, &mut self.backend, backend);
         std::mem::swap(&mut *self.shared.leases.lock(), &mut *shared.leases.lock());
-        (self.members, self.alarms) = (members, alarms);
+        self.members = members;
+        self.alarms = alarms;
         self.shared.emulation.store(emulation.clone());
         self.emulation = emulation;
         self.shared.owns_nospace.store(false, Ordering::Release);
         self.publish_members();
         self.publish_alarms();
+
         *self.shared.storage_version.lock() = *shared.storage_version.lock();
         let done = shared.compaction_done.load(Ordering::Acquire);
         self.shared.compaction_done.store(done, Ordering::Release);
-        (self.position, self.written, self.conf_state, self.is_seeded) = (position, written, None, false);
+
+        self.position = position;
+        self.written = written;
+        self.conf_state = None;
+        self.is_seeded = false;
         self.commit_at(index, term)
     }
 
@@ -344,7 +357,7 @@ impl Store {
             self.auth.revision,
             "readers see other permissions than entries do"
         );
-        // A member clears its own alarm by itself, so a false claim could later clear that of an operator.
+        // A member clears its own alarm automatically, so a false claim could later clear the alarm of an operator.
         assert!(
             !self.shared.owns_nospace.load(Ordering::Acquire) || self.has_nospace(self.options.member_id),
             "the member owns an alarm that is not raised"
@@ -387,13 +400,16 @@ impl Store {
         };
         let present = *self.shared.storage_version.lock();
         let from = present.unwrap_or(Version::V3_5);
-        if from == target || (target < Version::V3_5) || target > self.options.emulated_version {
+        let is_supported = Version::V3_5 <= target && target <= self.options.emulated_version;
+        if from == target || !is_supported {
             return Ok(None);
         }
+
         if target < from && wal_version > target {
             let reason = format!("log entries need {wal_version}: take a snapshot first");
             return Err(Error::Migrate { from, to: target, reason });
         }
+
         if target < Version::V3_6 {
             self.backend.delete(Bucket::Meta, meta::STORAGE_VERSION);
         } else {
@@ -407,6 +423,7 @@ impl Store {
         if let Some(state) = self.conf_state.take() {
             self.put_meta(meta::CONF_STATE, state.to_json().into());
         }
+
         if self.position == self.written || self.position.index == 0 {
             return;
         }
@@ -416,6 +433,7 @@ impl Store {
             "the consistent index would fall from {} to {index}",
             self.written.index
         );
+
         self.put_meta(meta::CONSISTENT_INDEX, Bytes::copy_from_slice(&index.to_be_bytes()));
         if term != 0 {
             self.put_meta(meta::TERM, Bytes::copy_from_slice(&term.to_be_bytes()));

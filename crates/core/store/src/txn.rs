@@ -27,9 +27,11 @@ impl Store {
         let compact_revision = self.kv.compact_revision();
         let mut budget = ResponseBudget::new(needs_response, self.options.txn_response_bytes);
         let mut write = self.begin();
+
         let mut branches = SmallVec::new();
         evaluate_compares(&write, r, &mut branches, &mut outcome.reads.checks)?;
         check(&write, r, &mut branches.iter(), compact_revision, &mut outcome.reads.checks)?;
+
         let mut response = execute(&mut write, r, &mut branches.iter(), &mut budget)?;
         response.header = header(write.txn.revision());
         write.finish_request(outcome)?;
@@ -83,9 +85,9 @@ pub fn keys_visited(r: &pb::TxnRequest) -> usize {
 /// A selection of the records that a request reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadScope {
-    /// Those on which its changes depend. A member that cannot read them cannot apply the entry.
+    /// The records on which its changes depend. A member that cannot read them cannot apply the entry.
     Changes,
-    /// Also those that only its response needs.
+    /// Also the records that only its response needs.
     All,
 }
 
@@ -137,9 +139,13 @@ pub fn check_revisions(kv: &KvReader, r: &pb::TxnRequest) -> Result<(), ApplyErr
 fn check_revisions_at(view: &View, r: &pb::TxnRequest, compact_revision: i64) -> Result<(), ApplyError> {
     let mut succeeded = true;
     for compare in &r.compare {
-        succeeded =
-            succeeded && compare_holds(compare, view.range(&compare_query(compare)).map_err(kv_error)?.kvs)?;
+        let found = view.range(&compare_query(compare)).map_err(kv_error)?;
+        if !compare_holds(compare, found.kvs)? {
+            succeeded = false;
+            break;
+        }
     }
+
     branch(r, succeeded).iter().try_for_each(|op| match &op.request {
         Some(Op::RequestRange(range)) => check_revision(range.revision, view.revision(), compact_revision),
         Some(Op::RequestTxn(nested)) => check_revisions_at(view, nested, compact_revision),
@@ -180,6 +186,7 @@ fn read_at(
             break;
         }
     }
+
     let current = view.revision();
     let ranges = || {
         branch(r, succeeded).iter().filter_map(|op| match &op.request {
@@ -188,6 +195,7 @@ fn read_at(
         })
     };
     ranges().try_for_each(|range| check_revision(range.revision, current, kv.compact_revision()))?;
+
     let mut responses = Vec::new();
     let mut budget = ResponseBudget::new(true, response_bytes_max);
     for request in ranges() {
@@ -244,8 +252,8 @@ impl ResponseBudget {
 
     /// Reads the records that a delete is about to remove. The delete itself counts that read.
     ///
-    /// They are returned whatever their size, because the client cannot read them again. The member has estimated that
-    /// size before it has proposed the txn.
+    /// The records are returned whatever their size, because the client cannot read them again. The member estimates
+    /// their size before it proposes the txn.
     fn read_deleted(
         &self,
         write: &mut StoreWrite<'_>,
@@ -300,6 +308,7 @@ fn evaluate_compares(
             break;
         }
     }
+
     branches.push(succeeded);
     for op in branch(r, succeeded) {
         if let Some(Op::RequestTxn(nested)) = &op.request {
@@ -431,6 +440,7 @@ fn compare_holds_for(compare: &pb::Compare, kv: &KeyValue) -> bool {
         // As in etcd, an unknown target compares as equal. Members of a mixed cluster must select the same branch.
         Err(_) => Ordering::Equal,
     };
+
     match CompareResult::try_from(compare.result) {
         Ok(CompareResult::Equal) => ordering.is_eq(),
         Ok(CompareResult::NotEqual) => ordering.is_ne(),

@@ -11,6 +11,9 @@ use crate::member::go_json;
 use crate::record::parse_hex_id;
 use crate::{Member, Members, Version};
 
+/// The version of the v2 store's format.
+const CURRENT_VERSION: u64 = 2;
+
 #[derive(Serialize, Deserialize)]
 struct V2Store {
     #[serde(rename = "Root")]
@@ -75,11 +78,13 @@ pub fn encode(members: &Members) -> Bytes {
     for member in members.list.values() {
         list.insert(&golang::hex(member.id), member_node(member));
     }
+
     let mut removed = Node::dir("/0/removed_members");
     for &id in &members.removed {
         let name = golang::hex(id);
         removed.insert(&name, Node::leaf(format!("/0/removed_members/{name}"), String::new()));
     }
+
     let mut cluster = Node::dir("/0");
     cluster.insert("members", list);
     if !members.removed.is_empty() {
@@ -88,10 +93,11 @@ pub fn encode(members: &Members) -> Bytes {
     if let Some(version) = members.cluster_version {
         cluster.insert("version", Node::leaf("/0/version".to_owned(), version.to_string()));
     }
+
     let mut root = Node::dir("/");
     root.insert("0", cluster);
     root.insert("1", Node::dir("/1"));
-    go_json(&V2Store { root, current_version: 2 }).into()
+    go_json(&V2Store { root, current_version: CURRENT_VERSION }).into()
 }
 
 fn member_node(member: &Member) -> Node {
@@ -128,6 +134,7 @@ pub fn decode(blob: &[u8]) -> Result<Members, String> {
         serde_json::from_slice(blob).map_err(|e| format!("failed to decode v2 store: {e}"))?;
     let mut members = Members::default();
     let Some(cluster) = blob.root.get("0") else { return Ok(members) };
+
     for (name, dir) in cluster.get("members").into_iter().flat_map(Node::entries) {
         let member = decode_member(name, dir)?;
         members.list.insert(member.id, member);

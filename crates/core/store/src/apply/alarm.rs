@@ -10,9 +10,11 @@ use crate::alarm::QUOTA_USER;
 use crate::{Outcome, Response, Store};
 
 impl Store {
-    /// Records that no operator has raised the NOSPACE alarm of `member`, if that is this member and has the alarm.
+    /// Records that this member has raised its NOSPACE alarm itself, rather than an operator. The claim holds only if
+    /// `member` is this member and has that alarm.
     pub fn claim_nospace(&mut self, member: u64) {
-        self.shared.owns_nospace.store(self.has_nospace(member) && member == self.options.member_id, Release);
+        let owns = self.has_nospace(member) && member == self.options.member_id;
+        self.shared.owns_nospace.store(owns, Release);
     }
 
     pub(crate) fn has_nospace(&self, member: u64) -> bool {
@@ -34,18 +36,24 @@ impl Store {
             }
             _ => Vec::new(),
         };
+
         if r.alarm() == pb::AlarmType::Nospace && r.member_id == self.options.member_id {
-            let owns = &self.shared.owns_nospace;
-            match r.action() {
-                AlarmAction::Activate if user != QUOTA_USER => owns.store(false, Release),
-                AlarmAction::Activate if outcome.alarms_changed => owns.store(true, Release),
-                AlarmAction::Deactivate => owns.store(false, Release),
-                AlarmAction::Activate | AlarmAction::Get => {}
-            }
+            self.update_nospace_owner(r.action(), user, outcome);
         }
         if outcome.alarms_changed {
             self.publish_alarms();
         }
         Response::Alarm(pb::AlarmResponse { header: self.header(), alarms })
+    }
+
+    /// Tracks whether this member or an operator is responsible for the NOSPACE alarm of this member.
+    fn update_nospace_owner(&self, action: AlarmAction, user: &str, outcome: &Outcome) {
+        let owns = &self.shared.owns_nospace;
+        match action {
+            AlarmAction::Activate if user != QUOTA_USER => owns.store(false, Release),
+            AlarmAction::Activate if outcome.alarms_changed => owns.store(true, Release),
+            AlarmAction::Deactivate => owns.store(false, Release),
+            AlarmAction::Activate | AlarmAction::Get => {}
+        }
     }
 }

@@ -30,6 +30,7 @@ impl Store {
         let header = self.header();
         let auth = &self.auth;
         let identity = ctx.request.identity();
+
         Some(match &ctx.request.kind {
             Kind::UserGet(_) | Kind::RoleGet(_) | Kind::AuthStatus if !ctx.needs_response => {
                 Ok(Response::Nothing)
@@ -79,6 +80,7 @@ impl Store {
         let header = self.header();
         let hash = self.options.hash_password;
         let mut change = AuthChange { state: Arc::make_mut(&mut self.auth), backend: &mut self.backend };
+
         let mut changed = true;
         let response = match kind {
             Kind::AuthEnable => {
@@ -137,6 +139,7 @@ impl Store {
                 ));
             }
         };
+
         outcome.auth_changed = changed;
         self.publish_auth();
         Ok(response)

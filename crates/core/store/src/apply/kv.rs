@@ -86,9 +86,11 @@ impl StoreWrite<'_> {
 
     /// Executes a put that passed [`Self::check_put`].
     pub fn put(&mut self, r: &pb::PutRequest, needs_response: bool) -> Result<pb::PutResponse, ApplyError> {
-        let (mut value, mut lease) = (r.value.clone(), r.lease);
+        let mut value = r.value.clone();
+        let mut lease = r.lease;
         let mut prev_kv = None;
         self.reads += u64::from(reads_previous(r));
+
         if r.ignore_value || r.ignore_lease {
             let old = self.get(&r.key)?;
             // The key can only be missing if an open-ended delete of the same txn removed it. etcd 3.7.1 panics on such
@@ -103,6 +105,7 @@ impl StoreWrite<'_> {
         } else if r.prev_kv && needs_response {
             prev_kv = self.read_for_response(|write| write.get(&r.key))?;
         }
+
         let done = self.txn.put(r.key.clone(), value, lease).map_err(kv_error)?;
         if lease != 0 || done.previous_lease != 0 {
             self.leases.lock().move_key(&r.key, done.previous_lease, lease);
@@ -121,8 +124,12 @@ impl StoreWrite<'_> {
             let query = RangeQuery::range(r.key.clone(), r.range_end.clone());
             prev_kvs = self.read_for_response(|write| write.read_range(&query))?.kvs;
         }
+
         let deleted = self.txn.delete_range(r.key.clone(), r.range_end.clone()).map_err(kv_error)?;
-        deleted.leased().for_each(|(key, lease)| self.leases.lock().move_key(key, lease, 0));
+        for (key, lease) in deleted.leased() {
+            self.leases.lock().move_key(key, lease, 0);
+        }
+
         let response = pb::DeleteRangeResponse {
             header: header(self.txn.revision()),
             deleted: i64::try_from(deleted.len()).unwrap_or(i64::MAX),
@@ -160,7 +167,7 @@ impl StoreWrite<'_> {
             .map_err(|e| ApplyError::Fatal(crate::FatalKind::UnreadableRecord, e.to_string()))
     }
 
-    /// Makes the changes visible. They stay even if this fails, which means that the response is incomplete.
+    /// Makes the changes visible. An error means only that the response is incomplete: the changes remain.
     pub fn finish_request(mut self, outcome: &mut Outcome) -> Result<(), ApplyError> {
         let response_error = self.response_error.take();
         outcome.reads.operations = self.reads;

@@ -23,9 +23,11 @@ impl Store {
         if leases.get(r.id).is_some() {
             return Err(ApplyError::LeaseExists);
         }
+
         let ttl = r.ttl.max(self.options.lease_ttl_min);
         leases.grant(r.id, ttl, &mut self.backend);
         drop(leases);
+
         outcome.leases.push(LeaseChange::Granted { id: r.id, ttl });
         let error = String::new();
         Ok(Response::LeaseGrant(pb::LeaseGrantResponse { header: self.header(), id: r.id, ttl, error }))
@@ -36,19 +38,25 @@ impl Store {
         if self.shared.leases.lock().get(id).is_none() {
             return Err(ApplyError::LeaseNotFound);
         }
+
         let mut txn = self.kv.begin(&mut self.backend);
-        let (mut keys, mut last) = (RevokedKeys::default(), None);
+        let mut keys = RevokedKeys::default();
+        let mut last = None;
         loop {
-            let part = first_part(self.shared.leases.lock().keys_after(id, last.as_ref()));
-            let Some(end) = part.last() else { break };
+            let batch = first_batch(self.shared.leases.lock().keys_after(id, last.as_ref()));
+            let Some(end) = batch.last() else { break };
             last = Some(end.clone());
-            txn.delete_keys(&part).map_err(kv_error)?;
-            keys.count += part.len();
+            txn.delete_keys(&batch).map_err(kv_error)?;
+            keys.count += batch.len();
             if keys.sample.is_empty() {
-                keys.sample = part;
+                keys.sample = batch;
             }
         }
-        keys.sample.extend(last.filter(|_| keys.count > keys.sample.len()));
+        // A partial sample ends with the last key.
+        if keys.count > keys.sample.len() {
+            keys.sample.extend(last);
+        }
+
         outcome.events = txn.finish();
         self.shared.leases.lock().remove(id, &mut self.backend);
         outcome.leases.push(LeaseChange::Revoked { id });
@@ -67,7 +75,8 @@ impl Store {
             || self.members.cluster_version.is_some_and(|v| v >= Version::V3_6);
         let mut leases = self.shared.leases.lock();
         for checkpoint in &r.checkpoints {
-            let (id, remaining_ttl) = (checkpoint.id, checkpoint.remaining_ttl);
+            let id = checkpoint.id;
+            let remaining_ttl = checkpoint.remaining_ttl;
             if leases.checkpoint(id, remaining_ttl, persist.then_some(&mut self.backend)) {
                 outcome.leases.push(LeaseChange::Checkpointed { id, remaining_ttl });
             }
@@ -77,14 +86,16 @@ impl Store {
     }
 }
 
-/// Returns as many keys as are copied at a time. A lease may have millions.
-fn first_part(mut keys: impl Iterator<Item = Bytes>) -> Vec<Bytes> {
-    let (mut part, mut bytes) = (Vec::new(), 0);
+/// Collects keys until their size exceeds [`RevokedKeys::SAMPLE_BYTES`]. A lease may have millions of keys, so they are
+/// copied in batches.
+fn first_batch(mut keys: impl Iterator<Item = Bytes>) -> Vec<Bytes> {
+    let mut batch = Vec::new();
+    let mut bytes = 0;
     while bytes <= RevokedKeys::SAMPLE_BYTES
         && let Some(key) = keys.next()
     {
         bytes += key.len();
-        part.push(key);
+        batch.push(key);
     }
-    part
+    batch
 }

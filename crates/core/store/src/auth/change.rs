@@ -54,10 +54,12 @@ impl AuthChange<'_> {
         if self.state.users.contains_key(&r.name) {
             return Err(ApplyError::UserAlreadyExists);
         }
+
         let options = r.options.unwrap_or(UserAddOptions { no_password: false });
-        let password = match options.no_password {
-            true => Bytes::new(),
-            false => stored_password(&r.password, &r.hashed_password, hash)?,
+        let password = if options.no_password {
+            Bytes::new()
+        } else {
+            stored_password(&r.password, &r.hashed_password, hash)?
         };
         self.put_user(authpb::User {
             name: r.name.clone().into(),
@@ -86,9 +88,10 @@ impl AuthChange<'_> {
         hash: Option<HashPassword>,
     ) -> Result<(), ApplyError> {
         let user = self.state.users.get(&r.name).ok_or(ApplyError::UserNotFound)?;
-        let password = match user.has_no_password() {
-            true => Bytes::new(),
-            false => stored_password(&r.password, &r.hashed_password, hash)?,
+        let password = if user.has_no_password() {
+            Bytes::new()
+        } else {
+            stored_password(&r.password, &r.hashed_password, hash)?
         };
         let changed = authpb::User { password, ..user.record.clone() };
         self.put_user(changed);
@@ -104,6 +107,7 @@ impl AuthChange<'_> {
         if user.has_role(&r.role) {
             return Ok(false);
         }
+
         let mut changed = user.record.clone();
         changed.roles.push(r.role.clone());
         changed.roles.sort();
@@ -146,6 +150,7 @@ impl AuthChange<'_> {
         let role = self.state.roles.get(&r.role).ok_or(ApplyError::RoleNotFound)?;
         self.backend.delete(Bucket::AuthRoles, &role.name);
         self.state.roles.remove_mut(&r.role);
+
         for user in self.state.holders_of(&r.role) {
             self.put_user(without_role(&user, &r.role));
         }
@@ -157,16 +162,19 @@ impl AuthChange<'_> {
         let granted = crate::check::check_grant(r)?;
         let mut role = Role::clone(self.state.roles.get(&r.name).ok_or(ApplyError::RoleNotFound)?);
         let permissions = &mut role.key_permission;
+
         // As in etcd, only the first permission with this key is compared.
         let first = permissions.partition_point(|p| p.key < granted.key);
-        match permissions.get_mut(first).filter(|p| p.key == granted.key && p.range_end == granted.range_end)
-        {
+        let same_range =
+            permissions.get_mut(first).filter(|p| p.key == granted.key && p.range_end == granted.range_end);
+        match same_range {
             Some(existing) => existing.perm_type = granted.perm_type,
             None => {
                 permissions.push(Permission::clone(granted));
                 permissions.sort_by(|a, b| a.key.cmp(&b.key));
             }
         }
+
         self.put_role(role);
         self.next_revision();
         Ok(())
@@ -201,10 +209,12 @@ impl AuthChange<'_> {
 }
 
 impl AuthState {
-    /// Returns `None` unless a grant has left its role a wider permission for the same range. As in Go, that happens if
-    /// another range has the same key, and only a revoke of the whole range removes it.
+    /// Plans how to lower a permission after a grant has failed to replace a wider one for the same range. As in Go
+    /// etcd, a grant fails in this way if another range starts at the same key. Only revoking the whole range removes
+    /// the wider permission.
     ///
-    /// Otherwise returns permissions for other ranges that together equal `granted`, and that the role does not have.
+    /// Returns temporary permissions that keep the role's access during that revoke. They have other ranges, together
+    /// equal `granted`, and omit those that the role has already. Returns `None` if no wider permission is left.
     #[must_use]
     pub fn plan_lowering(&self, role: &str, granted: &Permission) -> Option<Vec<Permission>> {
         let permissions = &self.roles.get(role)?.key_permission;

@@ -17,8 +17,9 @@ pub use session::Session;
 /// Name of the administrator and of the role with all permissions.
 pub const ROOT: &str = "root";
 
-/// Added to the auth revision of a certificate, which no change of users makes old. Go etcd too only refuses lower
-/// revisions than its own, so all members check such a write against the permissions at its place in the log.
+/// Added to the auth revision of a user who has a client certificate, so that no change of users or roles outdates it.
+/// Like Balsa, Go etcd refuses only revisions below its own. All members therefore check such a write against the
+/// permissions at its position in the log.
 pub const NEVER_OLD: u64 = 1 << 62;
 
 /// The user who sent a request.
@@ -40,7 +41,7 @@ pub struct User {
     /// The stored record.
     pub record: authpb::User,
     roles: Vec<Arc<authpb::Role>>,
-    /// Computed at the first check, so that a series of grants does not compute it for each.
+    /// Computed at the first check, so that a series of grants does not compute the union after each grant.
     permissions: OnceLock<UserPermissions>,
 }
 
@@ -93,7 +94,7 @@ pub struct AuthState {
     pub users: Map<String, Arc<User>>,
     /// Roles by name.
     pub roles: Map<String, Arc<authpb::Role>>,
-    /// The names of a role and of a user who has it.
+    /// Pairs of a role name and the name of a user who has that role.
     pub(crate) holders: Set<(String, String)>,
 }
 
@@ -145,7 +146,8 @@ impl AuthState {
 
     /// Checks that the auth state has not changed since the user was authenticated. Called after a read.
     pub fn check_still_current(&self, identity: Identity<'_>) -> Result<(), ApplyError> {
-        if (1..NEVER_OLD).contains(&identity.revision) && identity.revision != self.revision {
+        let can_be_outdated = (1..NEVER_OLD).contains(&identity.revision);
+        if can_be_outdated && identity.revision != self.revision {
             Err(ApplyError::AuthOldRevision)
         } else {
             Ok(())
@@ -173,7 +175,9 @@ impl AuthState {
     pub(crate) fn put_user(&mut self, record: authpb::User) {
         let name = String::from_utf8_lossy(&record.name).into_owned();
         self.remove_user(&name);
-        record.roles.iter().for_each(|role| self.holders.insert_mut((role.clone(), name.clone())));
+        for role in &record.roles {
+            self.holders.insert_mut((role.clone(), name.clone()));
+        }
         self.link_roles(name, record);
     }
 
@@ -193,6 +197,7 @@ impl AuthState {
         }
     }
 
+    /// Returns the records of the users who have a role.
     pub(crate) fn holders_of(&self, role: &str) -> Vec<authpb::User> {
         let holders = self.holders.range((role.to_owned(), String::new())..);
         holders
@@ -201,6 +206,7 @@ impl AuthState {
             .collect()
     }
 
+    /// Stores a user together with the current definitions of its roles.
     fn link_roles(&mut self, name: String, record: authpb::User) {
         let roles = record.roles.iter().filter_map(|role| self.roles.get(role)).cloned().collect();
         self.users.insert_mut(name, Arc::new(User { record, roles, permissions: OnceLock::new() }));

@@ -56,13 +56,14 @@ impl Intervals {
     fn from_ranges(mut pieces: Vec<(Bytes, Option<Bytes>)>) -> Self {
         let granted = pieces.clone();
         pieces.sort_by(|a, b| a.0.cmp(&b.0));
+
         let mut union: Vec<(Bytes, Option<Bytes>)> = Vec::with_capacity(pieces.len());
         for (from, end) in pieces {
             match union.last_mut() {
                 Some((_, None)) => break,
-                Some((_, Some(last))) if *last >= from => {
-                    if end.as_ref().is_none_or(|end| end > last) {
-                        *union.last_mut().map(|l| &mut l.1).expect("just seen") = end;
+                Some((_, last_end)) if last_end.as_ref().is_some_and(|last| *last >= from) => {
+                    if end.is_none() || end > *last_end {
+                        *last_end = end;
                     }
                 }
                 _ => union.push((from, end)),
@@ -74,11 +75,13 @@ impl Intervals {
     /// Returns whether the union covers the whole range.
     #[must_use]
     pub fn covers(&self, range: KeyRange<'_>) -> bool {
-        if !matches!(range.end, b"" | b"\0") && range.key >= range.end {
+        let is_reversed = !matches!(range.end, b"" | b"\0") && range.key >= range.end;
+        if is_reversed {
             let granted =
                 || self.granted.iter().map(|(from, end)| (from.clone(), end.clone().unwrap_or_default()));
             return self.tree.get_or_init(|| Tree::new(granted())).covers((range.key, range.end));
         }
+
         match (self.end_of_interval(range.key), range.end) {
             (None, _) => false,
             (Some(None), _) => true,
@@ -88,7 +91,7 @@ impl Intervals {
         }
     }
 
-    /// Returns whether two intervals have the same start. Go etcd 3.5 and 3.6 then build another [`Tree`].
+    /// Returns whether two intervals have the same start. Go etcd 3.5 and 3.6 then build a [`Tree`] of a different shape.
     pub(super) fn has_ties(&self) -> bool {
         let starts = BTreeSet::from_iter(self.granted.iter().map(|(start, _)| start));
         starts.len() < self.granted.len()
@@ -132,7 +135,8 @@ impl UserPermissions {
     /// Returns the union of permissions.
     #[must_use]
     pub fn from_permissions<'a>(permissions: impl Iterator<Item = &'a Permission>) -> Self {
-        let (mut read, mut write) = (Vec::new(), Vec::new());
+        let mut read = Vec::new();
+        let mut write = Vec::new();
         for permission in permissions {
             let piece = interval(permission);
             match permission::Type::try_from(permission.perm_type) {
@@ -152,7 +156,8 @@ impl UserPermissions {
 /// Returns whether the range of a permission is valid.
 #[must_use]
 pub fn is_grantable(permission: &Permission) -> bool {
-    let (key, end) = (&permission.key[..], &permission.range_end[..]);
+    let key = &permission.key[..];
+    let end = &permission.range_end[..];
     !key.is_empty() && (end.is_empty() || end == b"\0" || key < end)
 }
 

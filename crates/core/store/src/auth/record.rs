@@ -16,12 +16,14 @@ use crate::record::{damaged, decode_u64};
 /// Loads the auth state. As in etcd, a new database gets auth revision 1.
 pub(crate) fn load(backend: &mut Backend) -> Result<AuthState, Error> {
     let mut state = AuthState::default();
+
     for record in backend.range(Bucket::AuthRoles, b"", None) {
         let (name, value) = record?;
         let role = authpb::Role::decode(value).map_err(|e| damaged(Bucket::AuthRoles, &name, e))?;
         let name = decode_name(Bucket::AuthRoles, &name, &role.name, &state.roles)?;
         state.roles.insert_mut(name, Arc::new(role));
     }
+
     for record in backend.range(Bucket::AuthUsers, b"", None) {
         let (name, value) = record?;
         let value = lenient::canonicalize::<authpb::User>(&value, InvalidUtf8::Replace).unwrap_or(value);
@@ -30,11 +32,13 @@ pub(crate) fn load(backend: &mut Backend) -> Result<AuthState, Error> {
         user.name = name;
         state.put_user(user);
     }
+
     state.enabled = match backend.get(Bucket::Auth, key::ENABLED)?.as_deref() {
         None | Some([0]) => false,
         Some([1]) => true,
         Some(_) => return Err(damaged(Bucket::Auth, key::ENABLED, "neither 0 nor 1")),
     };
+
     match backend.get(Bucket::Auth, key::REVISION)? {
         Some(v) => state.revision = decode_u64(Bucket::Auth, key::REVISION, &v)?,
         None => {
@@ -45,8 +49,8 @@ pub(crate) fn load(backend: &mut Backend) -> Result<AuthState, Error> {
     Ok(state)
 }
 
-/// Returns the name under which a record is known. Up to etcd 3.6, a name can have any bytes. As in log entries, those
-/// that are not UTF-8 become U+FFFD.
+/// Returns the name of a user or role. Up to etcd 3.6, a name can contain any bytes. As in log entries, bytes that are
+/// not UTF-8 become U+FFFD.
 fn decode_name<T>(
     bucket: Bucket,
     key: &[u8],

@@ -10,7 +10,7 @@ use crate::ApplyError;
 
 /// The user of a long-running request. Like a token, a session becomes invalid when the user is deleted or changes its
 /// password.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Clone, PartialEq, Eq, Default)]
 pub struct Session {
     /// User name. Empty without credentials or if auth was disabled.
     user: String,
@@ -18,8 +18,15 @@ pub struct Session {
     password: Bytes,
 }
 
+/// Omits the password hash.
+impl std::fmt::Debug for Session {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Session").field("user", &self.user).finish_non_exhaustive()
+    }
+}
+
 impl Session {
-    /// Returns whether the user has a password. Only its hash tells the user from a later one with the same name.
+    /// Returns whether the user has a password. Only the hash distinguishes the user from a later one with the same name.
     #[must_use]
     pub fn has_password(&self) -> bool {
         !self.password.is_empty()

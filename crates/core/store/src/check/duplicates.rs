@@ -50,7 +50,8 @@ impl<'a> TouchedKeys<'a> {
             && known_end >= from
         {
             self.ranges.remove(known_from);
-            (from, end) = (from.min(known_from), end.max(known_end));
+            from = from.min(known_from);
+            end = end.max(known_end);
         }
         self.ranges.insert(from, end);
     }
@@ -86,6 +87,7 @@ fn touched_keys(ops: &[pb::RequestOp]) -> Result<TouchedKeys<'_>, ApplyError> {
             _ => {}
         }
     }
+
     for op in ops {
         if let Some(Op::RequestTxn(r)) = &op.request {
             let mut branches = touched_keys(&r.success)?;
@@ -94,6 +96,7 @@ fn touched_keys(ops: &[pb::RequestOp]) -> Result<TouchedKeys<'_>, ApplyError> {
             all.merge(branches);
         }
     }
+
     let mut puts = BTreeSet::new();
     for op in ops {
         if let Some(Op::RequestPut(r)) = &op.request

@@ -117,11 +117,13 @@ impl LeaseClock {
     ) {
         self.demote();
         self.primary = true;
+
         let renewals_from_ms = now_ms.saturating_add(extend_ms);
         let mut timers = Vec::from_iter(leases.into_iter().map(|(id, ttl, remaining_ttl)| {
             let timer = Timer { ttl, remaining_ttl, renewals_from_ms, ..Timer::default() };
             (id, Timer { expiry_ms: renewals_from_ms.saturating_add(timer.lease_ms()), ..timer })
         }));
+
         let mut by_expiry =
             Vec::from_iter(timers.iter().enumerate().map(|(at, (id, timer))| (timer.expiry_ms, *id, at)));
         by_expiry.sort_unstable();
@@ -131,6 +133,7 @@ impl LeaseClock {
                 by_expiry[i].0 = by_expiry[i].0.max(earliest);
             }
         }
+
         for &(expiry_ms, _, at) in &by_expiry {
             let timer = &mut timers[at].1;
             timer.expiry_ms = expiry_ms;
@@ -145,7 +148,7 @@ impl LeaseClock {
         self.timers = timers.into_iter().collect();
     }
 
-    /// Returns when a lease gets its next checkpoint, if it lives longer than their interval.
+    /// Returns when a lease gets its next checkpoint, or `None` unless it outlives the checkpoint interval.
     fn checkpoint_time(&self, now_ms: u64, timer: &Timer) -> Option<u64> {
         let interval_ms = self.options.checkpoint_ms?;
         (timer.expiry_ms.saturating_sub(now_ms) > interval_ms).then(|| now_ms.saturating_add(interval_ms))
@@ -194,6 +197,7 @@ impl LeaseClock {
         if timer.remaining_ttl > 0 {
             return Renewal::ClearCheckpointFirst;
         }
+
         let ttl = timer.ttl;
         timer.expiry_ms = now_ms.max(timer.renewals_from_ms).saturating_add(timer.lease_ms());
         // A renewal usually postpones the expiry. Then `due_ms` is left unchanged, and `take_expired` reschedules the
@@ -211,7 +215,11 @@ impl LeaseClock {
     pub fn take_expired(&mut self, now_ms: u64, max: usize) -> Vec<i64> {
         let mut expired = Vec::new();
         for _ in 0..max {
-            let Some(&(_, id)) = self.due.first().filter(|&&(due_ms, _)| due_ms <= now_ms) else { break };
+            let Some(&(due_ms, id)) = self.due.first() else { break };
+            if due_ms > now_ms {
+                break;
+            }
+
             self.due.pop_first();
             let Some(timer) = self.timers.get_mut(&id) else { continue };
             if timer.expiry_ms > now_ms {
@@ -269,6 +277,7 @@ impl LeaseClock {
             if timer.expiry_ms <= now_ms {
                 continue;
             }
+
             let remaining_ttl = ceil_seconds(timer.expiry_ms - now_ms);
             let mut restarted = *timer;
             if remaining_ttl < timer.ttl {
@@ -277,6 +286,7 @@ impl LeaseClock {
                 // checkpoint is being proposed, and a later leader would use the checkpoint and expire the lease early.
                 restarted.remaining_ttl = remaining_ttl;
             }
+
             self.stop(id);
             restarted.checkpoint_ms = None;
             self.start(now_ms, id, restarted);
@@ -304,10 +314,7 @@ impl LeaseClock {
 
     /// Starts the timer of a lease. Schedules a checkpoint if the lease lives longer than the interval.
     fn start(&mut self, now_ms: u64, id: i64, mut timer: Timer) {
-        if let Some(interval_ms) = self.options.checkpoint_ms
-            && timer.expiry_ms.saturating_sub(now_ms) > interval_ms
-        {
-            let at_ms = now_ms.saturating_add(interval_ms);
+        if let Some(at_ms) = self.checkpoint_time(now_ms, &timer) {
             timer.checkpoint_ms = Some(at_ms);
             self.checkpoints.insert((at_ms, id));
         }

@@ -35,7 +35,7 @@ struct LeaseEntry {
 #[derive(Debug, Default)]
 pub struct LeaseTable {
     leases: BTreeMap<i64, LeaseEntry>,
-    /// Counts each key that is attached to a lease.
+    /// Number of times that a key was attached to a lease. Detaching a key does not lower it.
     pub(crate) attachments: u64,
 }
 
@@ -57,7 +57,7 @@ impl LeaseTable {
         self.keys(id).map(|keys| keys.iter_from(&from)).into_iter().flatten().map(Bytes::copy_from_slice)
     }
 
-    /// Moves a key from one lease to another. Either may be 0, or one that no longer exists.
+    /// Moves a key from one lease to another. Either id may be 0 or belong to a lease that no longer exists.
     pub(crate) fn move_key(&mut self, key: &[u8], from: i64, to: i64) {
         if from != 0
             && from != to
@@ -68,7 +68,8 @@ impl LeaseTable {
         if to != 0
             && let Some(entry) = self.leases.get_mut(&to)
         {
-            self.attachments += u64::from(entry.keys.insert(key));
+            let is_new = entry.keys.insert(key);
+            self.attachments += u64::from(is_new);
         }
     }
 

@@ -39,6 +39,7 @@ pub(super) struct Tree {
     root: usize,
 }
 
+/// Compares two bounds. An empty bound is greater than all others.
 fn order(a: &[u8], b: &[u8]) -> Ordering {
     a.is_empty().cmp(&b.is_empty()).then(a.cmp(b))
 }
@@ -58,7 +59,9 @@ impl Tree {
     /// Builds the tree by inserting the `(start, end)` intervals in the given order.
     pub fn new(intervals: impl Iterator<Item = (Bytes, Bytes)>) -> Tree {
         let mut tree = Tree { nodes: Vec::new(), root: NIL };
-        intervals.for_each(|(start, end)| tree.insert(start, end));
+        for (start, end) in intervals {
+            tree.insert(start, end);
+        }
         tree.set_max(tree.root);
         tree
     }
@@ -93,12 +96,16 @@ impl Tree {
     }
 
     fn insert(&mut self, start: Bytes, end: Bytes) {
-        let (mut parent, mut at, mut side) = (NIL, self.root, 0);
+        let mut parent = NIL;
+        let mut side = 0;
+        let mut at = self.root;
         while let Some(node) = self.nodes.get(at) {
             let is_before = order(&start, &node.start).then(order(&end, &node.end)).is_lt();
-            (parent, side) = (at, usize::from(!is_before));
+            parent = at;
+            side = usize::from(!is_before);
             at = node.children[side];
         }
+
         let new = self.nodes.len();
         self.nodes.push(Node { start, max: end.clone(), end, is_red: true, parent, children: [NIL; 2] });
         match self.nodes.get_mut(parent) {
@@ -120,6 +127,7 @@ impl Tree {
             let grandparent = self.nodes[parent].parent;
             let side = usize::from(self.nodes[grandparent].children[1] == parent);
             let uncle = self.nodes[grandparent].children[1 - side];
+
             if self.is_red(uncle) {
                 self.nodes[uncle].is_red = false;
                 self.nodes[parent].is_red = false;
@@ -127,9 +135,10 @@ impl Tree {
                 at = grandparent;
                 continue;
             }
+
             if self.nodes[parent].children[1 - side] == at {
                 self.rotate(parent, side);
-                (at, parent) = (parent, at);
+                std::mem::swap(&mut at, &mut parent);
             }
             self.nodes[parent].is_red = false;
             self.nodes[grandparent].is_red = true;
@@ -156,9 +165,11 @@ impl Tree {
         self.nodes[down].parent = up;
     }
 
+    /// Sets `max` in all nodes of a subtree, and returns that of its root.
     fn set_max(&mut self, at: usize) -> Bytes {
         let Some(node) = self.nodes.get(at) else { return Bytes::from_static(b"\0") };
-        let ([left, right], end) = (node.children, node.end.clone());
+        let [left, right] = node.children;
+        let end = node.end.clone();
         let below = [self.set_max(left), self.set_max(right)];
         let max = below.into_iter().fold(end, |max, end| if order(&end, &max).is_gt() { end } else { max });
         self.nodes[at].max = max.clone();
