@@ -98,9 +98,13 @@ impl Keys {
     }
 
     pub fn remove(&mut self, pos: usize) {
-        let (start, end) = (self.start(pos), self.ends.remove(pos) as usize);
+        let start = self.start(pos);
+        let end = self.ends.remove(pos) as usize;
         self.bytes.drain(start..end);
-        self.ends[pos..].iter_mut().for_each(|later| *later -= (end - start) as u32);
+        for later in &mut self.ends[pos..] {
+            *later -= (end - start) as u32;
+        }
+
         if self.bytes.len() < self.bytes.capacity() / 4 {
             *self = self.clone();
         }
@@ -110,7 +114,7 @@ impl Keys {
         let start = self.start(pos);
         let ends = self.ends.drain(pos..).map(|end| end - start as u32).collect();
         let upper = Keys { bytes: self.bytes.split_off(start), ends };
-        // An allocator may keep the memory of a buffer that shrinks to half.
+        // The clone has exactly the needed capacity. An allocator may keep the memory of a buffer that shrinks to half.
         *self = self.clone();
         upper
     }
@@ -120,6 +124,7 @@ impl Keys {
         if self.bytes.capacity() - self.bytes.len() < key.len() {
             self.bytes.reserve_exact(key.len() + self.bytes.len() / 8);
         }
+
         self.bytes.extend_from_slice(key);
         self.bytes[start..].rotate_right(key.len());
         reserve_eighth(&mut self.ends);
@@ -153,7 +158,9 @@ impl Block {
         };
         self.prefix = keys.bytes[..shared].into();
         self.suffixes = Keys::with_capacity(keys.len(), keys.bytes_len() - keys.len() * shared);
-        (0..keys.len()).for_each(|pos| self.suffixes.push(&[], &keys.get(pos)[shared..]));
+        for pos in 0..keys.len() {
+            self.suffixes.push(&[], &keys.get(pos)[shared..]);
+        }
         self.heads = (0..keys.len()).map(|pos| head(self.suffixes.get(pos), 0)).collect();
     }
 
@@ -208,12 +215,14 @@ impl Block {
         let Some(suffix) = key.strip_prefix(&self.prefix[..]) else {
             return Err(if *key < self.prefix[..] { 0 } else { self.len() });
         };
+
         let head = head(suffix, 0);
         let from = partition_point(&self.heads, |other| *other < head);
         // Fast path: the key exists and no other key has the same head.
         if self.heads.get(from) == Some(&head) && self.suffixes.get(from) == suffix {
             return Ok(from);
         }
+
         let same_heads = self.heads[from..].iter().take_while(|other| **other == head).count();
         self.suffixes.find_between(suffix, from, from + same_heads)
     }
@@ -221,8 +230,9 @@ impl Block {
     /// Whether the block can take another key.
     pub fn has_capacity(&self, key: &[u8]) -> bool {
         let shared = shared_len(&self.prefix, key);
-        let longer = (self.prefix.len() - shared).saturating_mul(self.len());
-        let bytes = self.suffixes.bytes_len().saturating_add(longer).saturating_add(key.len() - shared);
+        // A shorter common prefix makes all existing suffixes longer.
+        let growth = (self.prefix.len() - shared).saturating_mul(self.len());
+        let bytes = self.suffixes.bytes_len().saturating_add(growth).saturating_add(key.len() - shared);
         self.len() == 0 || (self.len() < BLOCK_MAX && bytes <= BYTES_MAX)
     }
 
@@ -232,6 +242,7 @@ impl Block {
         reserve_eighth(histories);
         histories.insert(pos, history);
         self.leases.insert(pos);
+
         match key.strip_prefix(&self.prefix[..]) {
             Some(suffix) if !self.heads.is_empty() => {
                 self.suffixes.insert(pos, suffix);
@@ -248,7 +259,8 @@ impl Block {
 
     /// Splits off the keys from `pos` on into a new block.
     pub fn split_off(&mut self, pos: usize) -> Block {
-        let (left, right) = (self.keys(0..pos), self.keys(pos..self.len()));
+        let left = self.keys(0..pos);
+        let right = self.keys(pos..self.len());
         let histories = self.histories.apply_delete_all();
         let right =
             Block { leases: self.leases.split_off(pos), ..Block::new(&right, histories.split_off(pos)) };
@@ -263,7 +275,9 @@ impl Block {
             self.leases.replace(pos, lease);
         }
         let mut keys = self.keys(0..self.len());
-        (0..next.len()).for_each(|pos| keys.push(&next.prefix, next.suffixes.get(pos)));
+        for pos in 0..next.len() {
+            keys.push(&next.prefix, next.suffixes.get(pos));
+        }
         self.histories.apply_delete_all().append(next.histories.apply_delete_all());
         self.set_keys(&keys);
     }
@@ -276,19 +290,24 @@ impl Block {
         if !histories[first..].iter().any(History::is_empty) {
             return false;
         }
-        let (mut keys, mut leases) = (Keys::default(), std::mem::take(&mut self.leases));
+
+        let mut keys = Keys::default();
+        let mut leases = std::mem::take(&mut self.leases);
         for (pos, history) in histories.iter().enumerate() {
             if !history.is_empty() {
-                self.leases.replace(keys.len(), leases.replace(pos, 0));
+                let lease = leases.replace(pos, 0);
+                self.leases.replace(keys.len(), lease);
                 keys.push(&self.prefix, self.suffixes.get(pos));
             }
         }
+
         histories.retain(|history| !history.is_empty());
         histories.shrink_to_fit();
         self.set_keys(&keys);
         true
     }
 
+    /// Returns the whole keys at `positions`, with spare capacity for inserting one more.
     fn keys(&self, positions: std::ops::Range<usize>) -> Keys {
         let mut keys = Keys::with_capacity(
             positions.len() + 1,

@@ -1,10 +1,10 @@
 //! Compaction. A request takes effect immediately. Records are deleted in small steps between other writes.
 //!
-//! etcd's hash needs all records, also those that stay. Another thread can read them ([`CompactionRead`]), so that the writer
-//! only queues the deletes.
+//! etcd's hash needs all records, including those that are kept. Another thread can read them ([`CompactionRead`]), so that
+//! the writer only queues the deletes.
 //!
-//! Damage is reported, but stops no compaction. A damaged value is kept or deleted like any other. An unreadable node stays,
-//! and so does a record that is out of order.
+//! Damage is reported, but does not stop a compaction. A damaged value is kept or deleted like any other. An unreadable
+//! node is kept, and so is a record that is out of order.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -23,7 +23,7 @@ const STEP_MAX: usize = 1000;
 /// A step ends after reading this many bytes of records, because each has to be read from the file and hashed.
 const STEP_BYTES_MAX: usize = 1 << 20;
 
-/// While it finds nothing to delete, another thread reads this many steps in a row.
+/// A [`CompactionRead`] continues for up to this many steps while it finds nothing to delete.
 const EMPTY_STEPS_MAX: usize = 8;
 
 /// Progress after a compaction step.
@@ -45,13 +45,13 @@ pub enum CompactProgress {
     },
 }
 
-/// What must happen before [`Kv::compact_step`], so that it reads no record.
+/// What must happen before [`Kv::compact_step`] can run without reading a record.
 pub enum NextStep {
-    /// Nothing.
+    /// The step can run now.
     Ready,
-    /// This read must run.
+    /// The caller must run this read first.
     Read(CompactionRead),
-    /// An earlier read must end.
+    /// The caller must wait for a read that is still running.
     Reading,
 }
 
@@ -63,10 +63,11 @@ pub struct CompactionRead {
 }
 
 impl CompactionRead {
-    /// Blocks on the disk. The next step reports an error.
+    /// Runs the read, which blocks on the disk. If it fails, the next step returns the error.
     pub fn run(self) {
         let mut scan = self.scan.lock();
         debug_assert!(scan.found.is_none(), "the deletes of the previous read would be lost");
+
         let mut found = scan.read(&self.tx, self.budget);
         for _ in 1..EMPTY_STEPS_MAX {
             let Some(earlier) = found.as_ref().ok().filter(|found| found.count == 0 && !found.is_last) else {
@@ -77,6 +78,7 @@ impl CompactionRead {
                 later
             });
         }
+
         // The next commit can reuse the pages that the transaction has pinned.
         drop(self.tx);
         scan.found = Some(found);
@@ -90,7 +92,7 @@ pub(crate) struct Compaction {
     phase: Phase,
     scan: Arc<Mutex<Scan>>,
     deleted: u64,
-    /// The records that the last step has visited.
+    /// Number of records that the last step has visited.
     step_records: usize,
 }
 
@@ -100,21 +102,22 @@ enum Phase {
     Index(Option<Bytes>),
     /// Deleting records that are not kept.
     Records,
-    /// Likewise, and a [`CompactionRead`] finds those of the next step.
+    /// Like `Records`, while a [`CompactionRead`] finds the records for the next step.
     Reading,
 }
 
 /// The walk of a compaction through the records.
 #[derive(Debug)]
 struct Scan {
-    /// The bucket keys that are left.
+    /// Start (inclusive) and end (exclusive) of the bucket keys that are left.
     from: Bytes,
     end: [u8; 8],
     /// Revisions to keep among them.
     keep: RevisionSet,
     digest: Option<Digest>,
     has_ledger: bool,
-    /// Set after an unreadable node. It may have a key that would come back without its tombstone.
+    /// Set after an unreadable node. That node may hold the put of a deleted key, which would reappear if its tombstone
+    /// were removed.
     keeps_tombstones: bool,
     damage: Option<Error>,
     /// The result of a [`CompactionRead`].
@@ -125,10 +128,11 @@ struct Scan {
 #[derive(Debug, Default)]
 struct Found {
     pruning: Pruning,
+    /// Number of records to delete.
     count: u64,
-    /// The records that it has visited.
+    /// Number of records that the step has visited.
     visited: usize,
-    /// For prefix quotas: the key, the length and the revision of each.
+    /// For prefix quotas: the key, the length and the revision of each deleted record.
     freed: Vec<(Vec<u8>, usize, Revision)>,
     is_last: bool,
 }
@@ -172,6 +176,7 @@ impl Kv {
         if revision > self.current_revision() {
             return Err(Error::FutureRevision);
         }
+
         // A hash is only comparable if it covers all records since the previous compaction. No hash is stored for
         // revision 0: requests for the hash of the current revision also contain 0, so they would receive the stored
         // hash, as in etcd.
@@ -202,7 +207,8 @@ impl Kv {
         self.compactions.front().map_or(0, |job| job.step_records)
     }
 
-    /// Lets another thread do the reading of the next step. Once called, it must return [`NextStep::Ready`] before that step.
+    /// Lets another thread read the records for the next step. A caller that has called this function must not run
+    /// that step until a call returns [`NextStep::Ready`].
     pub fn prepare_compact_step(&mut self, backend: &Backend, budget: usize) -> NextStep {
         let Some(job) = self.compactions.front_mut() else { return NextStep::Ready };
         match job.phase {
@@ -235,7 +241,9 @@ impl Kv {
             let last = self.shared.index.write().compact(after.as_deref(), job.revision, budget, keep);
             job.phase = if last.is_some() { Phase::Index(last) } else { Phase::Records };
             let keeps_nothing = scan.keep.is_empty();
-            scan.digest.iter_mut().for_each(|digest| digest.set_keep_is_empty(keeps_nothing));
+            if let Some(digest) = &mut scan.digest {
+                digest.set_keep_is_empty(keeps_nothing);
+            }
             scan.has_ledger = self.shared.ledger.is_some();
             return Ok(CompactProgress::More);
         }
@@ -245,16 +253,19 @@ impl Kv {
         if let Some(error) = scan.damage.take() {
             // A hash over damaged or skipped records would differ from that of the other members.
             scan.digest = None;
-            self.shared.note(&error);
+            self.shared.record_damage(&error);
         }
         drop(scan);
+
         job.phase = Phase::Records;
         let Found { pruning, count, visited, freed, is_last } = found?;
         job.step_records = visited;
         job.deleted += count;
         backend.prune(pruning);
         if let Some(ledger) = &self.shared.ledger {
-            freed.into_iter().for_each(|(key, bytes, revision)| ledger.remove(&key, bytes, revision));
+            for (key, bytes, revision) in freed {
+                ledger.remove(&key, bytes, revision);
+            }
         }
         Ok(if is_last { self.finish(backend) } else { CompactProgress::More })
     }
@@ -265,6 +276,7 @@ impl Kv {
             self.shared.finished_compact_revision() < job.revision,
             "compactions finish out of order"
         );
+
         // The mark follows the last deletes into the write buffer. After a restart, nothing resumes a marked compaction.
         backend.put(
             Bucket::Meta,
@@ -273,6 +285,7 @@ impl Kv {
         );
         self.stored_finished_revision = Some(job.revision);
         self.shared.finished.store(job.revision, Ordering::Release);
+
         let hash = job.scan.lock().digest.as_ref().map(|digest| digest.finish(self.current_revision()));
         if let Some(hash) = hash {
             self.shared.hashes.lock().store(hash);
@@ -286,34 +299,41 @@ impl Scan {
     fn read(&mut self, tx: &ReadTx, budget: usize) -> Result<Found, Error> {
         assert!(budget > 0, "the scan would never advance");
         let mut found = Found::default();
-        let mut count = 0;
+        let mut visited = 0;
         let mut last_key = self.from.to_vec();
+
         let read = tx.scan(Bucket::Key, &self.from, Some(&self.end), |scanned| {
             let Ok((key, record)) = scanned else {
                 self.keeps_tombstones = true;
                 self.damage = scanned.err().map(Error::from);
                 return Ok(());
             };
-            // Without a checksum, a key can be wrong. A step that began at this one would go back, and never end.
-            if key < &last_key[..] || key == last_key && count > 0 {
+
+            // In a node without a checksum, a key can be wrong. A step that began at such a key would move backwards, and
+            // the scan would never end.
+            let is_out_of_order = key < &last_key[..] || (key == last_key && visited > 0);
+            if is_out_of_order {
                 self.keeps_tombstones = true;
                 self.damage =
                     Some(Error::Damaged("the records are not in the order of their revisions".into()));
                 return Ok(());
             }
-            if count == budget || found.pruning.scanned_bytes() >= STEP_BYTES_MAX {
+
+            if visited == budget || found.pruning.scanned_bytes() >= STEP_BYTES_MAX {
                 return Err(Stop::Full(Bytes::copy_from_slice(key)));
             }
-            count += 1;
+            visited += 1;
             key.clone_into(&mut last_key);
+
             let value = record.value().unwrap_or_else(|error| {
                 self.damage = Some(error.into());
                 record.unchecked_value()
             });
             let stored = record::decode_key(key).map_err(Stop::Failed)?;
-            // Dropping a large set at the end would delay entries.
+            // The set shrinks as the scan advances, because dropping a large set at the end would delay entries.
             self.keep.prune_below(stored.revision);
-            let kept = self.keep.contains(stored.revision) || self.keeps_tombstones && stored.tombstone;
+            let kept = self.keep.contains(stored.revision) || (self.keeps_tombstones && stored.tombstone);
+
             if let Some(digest) = &mut self.digest {
                 digest.record(stored, kept, key, value);
             }
@@ -331,7 +351,8 @@ impl Scan {
             }
             Ok(())
         });
-        found.visited = count;
+
+        found.visited = visited;
         match read {
             Ok(()) => found.is_last = true,
             Err(Stop::Full(next)) => self.from = next,

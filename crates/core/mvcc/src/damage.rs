@@ -90,7 +90,7 @@ fn remember(revisions: &mut BTreeSet<Revision>, revision: Revision) {
 
 /// Calls `each` with the revision and the key of each damaged value. A scan returns only the records of intact nodes.
 fn for_each_damaged(tx: &ReadTx, from: &[u8], to: Option<&[u8]>, mut each: impl FnMut(Revision, &[u8])) {
-    // Other damage has no key. Reads and checks report it.
+    // Errors are ignored, because no key is known for other kinds of damage. Reads and checks report those.
     let _ = tx.scan::<Error>(Bucket::Key, from, to, |scanned| {
         if let Ok((stored_key, stored)) = scanned
             && stored.value().is_err()

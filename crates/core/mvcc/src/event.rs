@@ -7,6 +7,13 @@ use smallvec::SmallVec;
 
 use crate::deletes::Deletes;
 
+/// The encoded field `Event.type` with the value DELETE. PUT is the default, and is not encoded.
+const TYPE_DELETE: [u8; 2] = [0x08, 0x01];
+/// Tag of `Event.kv`: field 2, length-delimited.
+const KV_TAG: u8 = 0x12;
+/// Tag of `Event.prev_kv`: field 3, length-delimited.
+const PREV_KV_TAG: u8 = 0x1a;
+
 /// Kind of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EventKind {
@@ -30,7 +37,8 @@ pub struct Event {
     pub create_revision: i64,
     /// Revision of this change.
     pub mod_revision: i64,
-    /// Until `prev_kv` is read, the revision whose first change is that record. If this is 0, the index is asked.
+    /// Until `prev_kv` is read: the revision whose first change is the previous record. If this is 0, that record is
+    /// looked up in the index.
     pub prev_revision: i64,
     /// The encoded `mvccpb.KeyValue` before the change; only set for watchers that request it.
     pub prev_kv: Option<Bytes>,
@@ -94,7 +102,9 @@ impl EventBatch {
         wanted: impl Fn(&[u8]) -> bool,
         bytes_max: usize,
     ) -> Option<EventBatch> {
-        let (mut selected, mut from, mut bytes) = (Vec::new(), 0, 0);
+        let mut selected = Vec::new();
+        let mut from = 0;
+        let mut bytes = 0;
         for (pos, deletes) in &self.deletes {
             selected.extend_from_slice(&self.events[from..*pos]);
             from = *pos;
@@ -151,7 +161,7 @@ pub(crate) fn watched_bytes(count: usize, keys_bytes: usize) -> usize {
 impl Event {
     /// Returns the length of this event as an encoded `mvccpb.Event`.
     pub fn encoded_len(&self) -> usize {
-        let kind = if self.kind == EventKind::Delete { 2 } else { 0 };
+        let kind = if self.kind == EventKind::Delete { TYPE_DELETE.len() } else { 0 };
         let field = |bytes: &Bytes| 1 + prost::length_delimiter_len(bytes.len()) + bytes.len();
         kind + field(&self.record) + self.prev_kv.as_ref().map_or(0, field)
     }
@@ -164,16 +174,16 @@ impl Event {
     /// Like [`Event::encode`], but `put` appends the records to `out`.
     pub(crate) fn encode_into<B: BufMut>(&self, out: &mut B, mut put: impl FnMut(&mut B, &Bytes)) {
         if self.kind == EventKind::Delete {
-            out.put_slice(&[0x08, 0x01]);
+            out.put_slice(&TYPE_DELETE);
         }
         let mut field = |tag: u8, bytes: &Bytes| {
             out.put_u8(tag);
             prost::encoding::encode_varint(bytes.len() as u64, out);
             put(out, bytes);
         };
-        field(0x12, &self.record);
+        field(KV_TAG, &self.record);
         if let Some(prev) = &self.prev_kv {
-            field(0x1a, prev);
+            field(PREV_KV_TAG, prev);
         }
     }
 }

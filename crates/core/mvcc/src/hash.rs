@@ -108,7 +108,7 @@ impl KvReader {
             let result = self.hash_compacted(revision, compacted);
             // Retry if a compaction has changed the set of revisions to keep.
             if self.shared.compacted() == compacted {
-                return result.inspect_err(|error| self.shared.note(error));
+                return result.inspect_err(|error| self.shared.record_damage(error));
             }
         }
     }
@@ -121,12 +121,14 @@ impl KvReader {
         if revision > current {
             return Err(Error::FutureRevision);
         }
+
         let at = if revision == 0 { current } else { revision };
         let finished = self.shared.finished_compact_revision();
         let tx = self.backend.read();
         let kept = self.revisions_to_keep(at, compacted);
         let mut digest = Digest::new(at, compacted);
         digest.set_keep_is_empty(kept.is_empty);
+
         tx.for_each(Bucket::Key, &[], None, |key, value| {
             let stored = record::decode_key(key)?;
             let revision = stored.revision;
@@ -137,18 +139,20 @@ impl KvReader {
             digest.record(stored, kept.revisions.contains(revision), key, value);
             Ok::<(), Error>(())
         })?;
+
         tx.advise_dont_need();
         Ok(digest.finish(current))
     }
 
     fn is_indexed(&self, revision: Revision, value: &[u8]) -> Result<bool, Error> {
         let key = record::fields(value, revision)?.key;
-        Ok(self.shared.index.read().holds(key, revision))
+        Ok(self.shared.index.read().contains_revision(key, revision))
     }
 
     pub(crate) fn revisions_to_keep(&self, at: i64, compacted: i64) -> KeptRevisions {
         let mut kept = KeptRevisions { revisions: RevisionSet::default(), is_empty: true };
-        let (mut after, mut yields) = (None::<Bytes>, YieldBudget::default());
+        let mut after: Option<Bytes> = None;
+        let mut yields = YieldBudget::default();
         loop {
             after = self.shared.index.read().keep(after.as_deref(), at, KEYS_PER_LOCK, |revision| {
                 kept.is_empty = false;
@@ -177,6 +181,7 @@ impl KvReader {
             schema::meta::STORAGE_VERSION,
             schema::meta::EMULATION,
         ];
+
         let tx = self.backend.read();
         let mut crc = 0;
         for bucket in Bucket::BY_NAME {
@@ -187,7 +192,7 @@ impl KvReader {
                 }
                 Ok::<(), Error>(())
             })
-            .inspect_err(|error| self.shared.note(error))?;
+            .inspect_err(|error| self.shared.record_damage(error))?;
         }
         tx.advise_dont_need();
         Ok(crc)

@@ -62,7 +62,8 @@ impl Single {
     fn new(meta: KeyMeta) -> Option<Single> {
         let KeyMeta { modified: Revision { main, sub }, create_revision, version, record_len } = meta;
         let [a, b, c, 0] = u32::try_from(sub).ok()?.to_le_bytes() else { return None };
-        let (main, create_revision) = (pack(main)?, pack(create_revision)?);
+        let main = pack(main)?;
+        let create_revision = pack(create_revision)?;
         let version = u32::try_from(version).ok()?;
         Some(Single { main, create_revision, version, record_len, sub: [a, b, c], padding: Padding::Zero })
     }

@@ -119,7 +119,7 @@ impl Index {
     }
 
     /// Whether the index contains `revision` of `key`.
-    pub fn holds(&self, key: &[u8], revision: Revision) -> bool {
+    pub fn contains_revision(&self, key: &[u8], revision: Revision) -> bool {
         let Ok((number, pos)) = self.find(key) else { return false };
         self.slots.get(number).is_some_and(|slot| slot.block.histories().contains(pos, revision))
     }
@@ -149,13 +149,15 @@ impl Index {
         let (number, pos) = match found {
             Ok(position) => position,
             Err(pos) => {
-                let (create_revision, version) = (revision.main, 1);
+                let create_revision = revision.main;
+                let version = 1;
                 let record_len = record_len(create_revision, version);
                 let meta = KeyMeta { modified: revision, create_revision, version, record_len };
                 self.insert(pos, key, History::from_put(meta), lease);
                 return Some((meta, 0));
             }
         };
+
         let slot = &mut self.slots[number];
         debug_assert_eq!(slot.block.find(key), Ok(pos), "the index has changed since the search");
         let history = slot.block.histories_mut().apply_delete_all().get_mut(pos)?;
@@ -163,6 +165,7 @@ impl Index {
         if !history.put(revision, record_len) {
             return None;
         }
+
         slot.live += u32::from(!existed);
         slot.newest = slot.newest.max(revision.main);
         Some((history.get(i64::MAX)?, slot.block.leases.replace(pos, lease)))
@@ -184,13 +187,16 @@ impl Index {
         mut each: impl FnMut(&[u8], &[u8], i64),
     ) -> Result<Option<Bytes>, Revision> {
         let Some((from, to)) = self.span(range) else { return Ok(None) };
-        let (mut count, mut tombstone) = (0, first);
+        let mut count = 0;
+        let mut tombstone = first;
         for (slot, positions) in slot_ranges(self.slots.iter_mut_from(from.0), |slot| slot.len, from, to) {
             let block = &mut slot.block;
             let last = positions.end - 1;
             count += positions.len();
+
             let begin = tombstone;
-            // `delete_all` checks no revisions. A block that this transaction has already changed goes key by key.
+            // `delete_all` does not check revisions. A block that this transaction has already changed is therefore deleted
+            // key by key.
             let whole_block = positions.len() == block.len() && slot.newest < begin.main;
             for pos in positions {
                 if !block.histories().exists(pos) {
@@ -200,12 +206,16 @@ impl Index {
                 let (start, rest) = block.key(pos);
                 each(start, rest, lease);
                 count += (start.len() + rest.len()) / LONG_KEY;
-                if !whole_block && !block.histories_mut().apply_delete_all()[pos].tombstone(tombstone) {
-                    return Err(tombstone);
+                if !whole_block {
+                    let history = &mut block.histories_mut().apply_delete_all()[pos];
+                    if !history.tombstone(tombstone) {
+                        return Err(tombstone);
+                    }
                 }
                 tombstone.sub += 1;
                 slot.live -= 1;
             }
+
             if begin < tombstone {
                 slot.newest = slot.newest.max(first.main);
                 if whole_block {
@@ -213,6 +223,7 @@ impl Index {
                     block.histories_mut().delete_all(begin);
                 }
             }
+
             if count >= budget {
                 let (start, rest) = block.key(last);
                 return Ok(Some([start, rest].concat().into()));
@@ -242,7 +253,8 @@ impl Index {
         mut each: impl FnMut(&[u8], KeyMeta, Option<i64>) -> ControlFlow<()>,
     ) -> Option<Bytes> {
         let (from, to) = self.span(range)?;
-        let (mut count, mut key) = (0, Vec::new());
+        let mut count = 0;
+        let mut key = Vec::new();
         for (slot, positions) in self.slot_ranges(from, to) {
             for pos in positions {
                 let mut stop = false;
@@ -251,8 +263,10 @@ impl Index {
                     // Only the newest lease is stored, and an older revision of the key may have had another one.
                     let has_changed =
                         slot.newest > at && slot.block.histories().may_have_changed(pos, at + 1);
-                    stop = each(&key, meta, (!has_changed).then(|| slot.block.leases.get(pos))).is_break();
+                    let lease = (!has_changed).then(|| slot.block.leases.get(pos));
+                    stop = each(&key, meta, lease).is_break();
                 }
+
                 count += 1;
                 if stop || count >= budget {
                     slot.block.read_key(pos, &mut key);
@@ -267,7 +281,9 @@ impl Index {
     /// step. After about `budget` steps it stops and also returns the last key counted.
     pub fn count(&self, range: &KeyRange, at: i64, budget: usize) -> (usize, Option<Bytes>) {
         let Some((from, to)) = self.span(range) else { return (0, None) };
-        let (mut count, mut steps, mut counted) = (0, 0, None);
+        let mut count = 0;
+        let mut steps = 0;
+        let mut counted = None;
         for (slot, positions) in self.slot_ranges(from, to) {
             if let Some(last) = counted.filter(|_| steps >= budget) {
                 return (count, Some(Block::last_key(last).into()));
@@ -290,11 +306,13 @@ impl Index {
     /// revision. Gives up on a range of more than `blocks_max` blocks.
     pub fn is_unchanged_since(&self, range: &KeyRange, revision: i64, blocks_max: usize) -> bool {
         let Some((from, to)) = self.span(range) else { return true };
-        to.0 - from.0 < blocks_max
-            && self.slot_ranges(from, to).all(|(slot, mut positions)| {
-                slot.newest < revision
-                    || !positions.any(|pos| slot.block.histories().may_have_changed(pos, revision))
-            })
+        if to.0 - from.0 >= blocks_max {
+            return false;
+        }
+        self.slot_ranges(from, to).all(|(slot, mut positions)| {
+            slot.newest < revision
+                || !positions.any(|pos| slot.block.histories().may_have_changed(pos, revision))
+        })
     }
 
     /// Whether `range` spans at most `max` keys, including deleted ones that are not compacted yet.
@@ -324,7 +342,9 @@ impl Index {
             let is_done = self.slots.get(number).is_some_and(|slot| pos >= slot.block.len());
             number + usize::from(is_done)
         });
-        let (mut done, mut last) = (0, None);
+
+        let mut done = 0;
+        let mut last = None;
         while done < budget && number < self.slots.len() {
             let slot = &mut self.slots[number];
             done += slot.block.len();
@@ -333,7 +353,9 @@ impl Index {
             let has_removed = slot.block.compact(after, at, &mut kept);
             slot.len = slot.block.len() as u32;
             debug_assert!(slot.live <= slot.len, "the compaction has removed an existing key");
-            if !self.dissolve_if_small(number) {
+
+            let is_dissolved = self.dissolve_if_small(number);
+            if !is_dissolved {
                 if has_removed {
                     self.slots.first_key_changed(number);
                 }
@@ -343,7 +365,7 @@ impl Index {
         last.filter(|_| number < self.slots.len()).map(Bytes::from)
     }
 
-    /// Removes a block that is empty, or merges it into the previous one if both are small. Returns whether it is gone.
+    /// Removes a block that is empty, or merges it into the previous one if both are small. Returns whether it did either.
     fn dissolve_if_small(&mut self, number: usize) -> bool {
         let len = self.slots[number].len as usize;
         // The merged block is at most half full, so that the next put does not split it again.
@@ -428,15 +450,18 @@ impl Index {
             }
             return;
         }
+
         let block_len = self.slots.get(number).map_or(0, |slot| slot.block.len());
         if pos > 0 && pos < block_len {
             self.split(number, block_len / 2);
             if pos > block_len / 2 {
-                (number, pos) = (number + 1, pos - block_len / 2);
+                number += 1;
+                pos -= block_len / 2;
             }
             // A long key may not fit into the half either, so the capacity is checked again.
             return self.insert((number, pos), key, history, lease);
         }
+
         // Inserting keys in ascending order leaves full blocks. A key between two blocks goes to the second one, so
         // that inserting in descending order does not create a block for each key.
         if pos > 0 && self.slots.get(number + 1).is_some_and(|next| next.block.has_capacity(key)) {
@@ -623,7 +648,7 @@ mod tests {
                 for (key, history) in &model {
                     let sub = random.i64(0..4);
                     let known = Revision::new(main - random.i64(0..40), sub);
-                    assert_eq!(index.holds(key, known), history.contains(known));
+                    assert_eq!(index.contains_revision(key, known), history.contains(known));
                     assert_eq!(index.get(key, known.main), history.get(known.main));
                 }
                 let mut kept = Vec::new();

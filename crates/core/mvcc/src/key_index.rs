@@ -132,6 +132,7 @@ impl KeyIndex {
             }
             None => &mut self.open,
         };
+
         let kept = pos.map(|pos| {
             chosen.drop_before(pos);
             chosen.revisions()[0]

@@ -8,7 +8,7 @@ use crate::block::{BLOCK_MAX, BYTES_MAX, Keys};
 /// Sorted keys, in parts of limited size.
 #[derive(Debug, Default)]
 pub struct KeySet {
-    /// The keys below all further parts. Most sets have no others, and save the node of a tree.
+    /// The keys below all of `parts`. Most sets have no other keys, so they need no tree node.
     lowest: Keys,
     /// Further parts by their lower bounds, none empty.
     parts: BTreeMap<Box<[u8]>, Keys>,
@@ -42,7 +42,8 @@ impl KeySet {
         let (_, part) = self.part_of(key);
         let Err(pos) = part.find(key) else { return false };
         part.insert(pos, key);
-        if part.len() > BLOCK_MAX || part.len() > 1 && part.bytes_len() > BYTES_MAX {
+        let is_too_large = part.len() > BLOCK_MAX || (part.len() > 1 && part.bytes_len() > BYTES_MAX);
+        if is_too_large {
             let upper = part.split_off(part.len() / 2);
             self.parts.insert(upper.get(0).into(), upper);
         }
@@ -55,7 +56,10 @@ impl KeySet {
         let (bound, part) = self.part_of(key);
         let Ok(pos) = part.find(key) else { return };
         part.remove(pos);
-        if let Some(bound) = bound.filter(|_| part.len() == 0).map(Box::<[u8]>::from) {
+        if let Some(bound) = bound
+            && part.len() == 0
+        {
+            let bound = Box::<[u8]>::from(bound);
             self.parts.remove(&bound);
         }
         self.len -= 1;
@@ -63,10 +67,12 @@ impl KeySet {
 
     /// Returns the part to which a key belongs, with its bound.
     fn part_of(&mut self, key: &[u8]) -> (Option<&[u8]>, &mut Keys) {
-        // A start adds the keys in order.
-        let found = match self.parts.last_key_value().is_some_and(|(bound, _)| **bound <= *key) {
-            true => self.parts.iter_mut().next_back(),
-            false => self.parts.range_mut::<[u8], _>((Unbounded, Included(key))).next_back(),
+        // Fast path: when a store is opened, its keys are added in ascending order.
+        let is_in_last_part = self.parts.last_key_value().is_some_and(|(bound, _)| **bound <= *key);
+        let found = if is_in_last_part {
+            self.parts.iter_mut().next_back()
+        } else {
+            self.parts.range_mut::<[u8], _>((Unbounded, Included(key))).next_back()
         };
         found.map_or((None, &mut self.lowest), |(bound, part)| (Some(bound), part))
     }

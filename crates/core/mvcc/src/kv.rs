@@ -32,7 +32,7 @@ pub(crate) struct Shared {
     pub hashes: Mutex<StoredHashes>,
     /// The first lost record, or else the first damage that was met, until [`KvReader::take_damage`].
     pub damage: Mutex<Option<Error>>,
-    /// Whether `damage` is set, for each request. Changes only under the lock of `damage`.
+    /// Whether `damage` is set, so that each request can check that without the lock. Changes only under that lock.
     pub has_damage: AtomicBool,
     /// The candidates for [`KvReader::damaged_values`].
     pub damaged_values: Mutex<BTreeSet<Revision>>,
@@ -43,7 +43,7 @@ pub(crate) struct Shared {
 impl Shared {
     /// Remembers the error of a read if it shows damage.
     #[cold]
-    pub fn note(&self, error: &Error) {
+    pub fn record_damage(&self, error: &Error) {
         if error.is_damage() {
             let mut damage = self.damage.lock();
             // A failed checksum can be found again after a restart, and must not hide a lost record.
@@ -119,7 +119,8 @@ impl Kv {
 
     /// Panics unless the revisions of the store and of its compactions are in order.
     pub fn assert_invariants(&self) {
-        let (finished, compacted) = (self.shared.finished_compact_revision(), self.compact_revision());
+        let finished = self.shared.finished_compact_revision();
+        let compacted = self.compact_revision();
         let current = self.current_revision();
         assert!(
             finished <= compacted && compacted <= current,
@@ -136,7 +137,9 @@ impl Kv {
     /// Existing readers switch to the new state. A read in progress may combine both states, which agree on everything
     /// that is not compacted.
     pub fn replace(&mut self, other: Kv, backend: &mut Backend, other_backend: Backend) {
-        let (shared, new) = (&self.shared, &other.shared);
+        let shared = &self.shared;
+        let new = &other.shared;
+
         // The compact revision is raised first, so that readers report compacted records as compacted, not as missing.
         shared.compacted.fetch_max(new.compacted(), Ordering::AcqRel);
         backend.replace(other_backend);
@@ -145,10 +148,12 @@ impl Kv {
         if let (Some(ledger), Some(new)) = (&shared.ledger, &new.ledger) {
             ledger.replace(new);
         }
+
         shared.tombstone_bytes.store(new.tombstone_bytes.load(Ordering::Relaxed), Ordering::Relaxed);
         shared.finished.store(new.finished_compact_revision(), Ordering::Release);
         shared.current.store(new.current(), Ordering::Release);
         shared.take_damage();
+
         self.compactions = other.compactions;
         self.stored_scheduled_revision = other.stored_scheduled_revision;
         self.stored_finished_revision = other.stored_finished_revision;

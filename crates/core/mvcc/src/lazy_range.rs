@@ -102,7 +102,7 @@ impl KvReader {
             match result {
                 // The revision was compacted during the read: retry, as in `view`.
                 Err(Error::Compacted) if query.revision <= 0 => {}
-                result => return result.inspect_err(|error| self.shared.note(error)),
+                result => return result.inspect_err(|error| self.shared.record_damage(error)),
             }
         }
     }
@@ -131,7 +131,7 @@ impl KvReader {
             match self.view(query.revision).and_then(|view| LazyRange::new(self, view, query)) {
                 // The revision was compacted during the read: retry, as in `view`.
                 Err(Error::Compacted) if query.revision <= 0 => {}
-                result => return result.inspect_err(|error| self.shared.note(error)),
+                result => return result.inspect_err(|error| self.shared.record_damage(error)),
             }
         }
     }
@@ -142,6 +142,7 @@ impl LazyRange {
         let limit = usize::try_from(query.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
         let mut first_pass =
             FirstPass { view: &view, limit, selection: Selection::default(), unknown: Vec::new() };
+
         let count = if query.is_in_key_order() {
             select::walk(&view.shared.index, query, view.revision(), &mut first_pass)?
         } else {
@@ -155,6 +156,7 @@ impl LazyRange {
         };
         first_pass.measure()?;
         view.check()?;
+
         let Selection { revisions, len, encoded_len, more, last_key } = first_pass.selection;
         let revision = view.current_revision();
         Ok(LazyRange {
@@ -223,7 +225,7 @@ impl LazyRange {
         self.revoked |= is_new;
         let read = self.read_from(&tx, is_new, out, until);
         if let Err(error) = &read {
-            self.shared.note(error);
+            self.shared.record_damage(error);
             self.len = 0;
         }
         read
@@ -258,12 +260,14 @@ impl LazyRange {
             self.batch.drain(..self.batch_pos);
             self.look_up(tx)?;
         }
+
         while self.len > 0 && out.len() < until {
             if self.batch_pos == self.batch.len() {
                 self.batch.clear();
                 self.batch.extend(std::iter::from_fn(|| self.revisions.pop()).take(BATCH));
                 self.look_up(tx)?;
             }
+
             let record = match self.found.get(self.batch_pos) {
                 Some(LocatedRecord::Pending(record)) => &record[..],
                 Some(LocatedRecord::InFile(place)) => {
@@ -271,13 +275,17 @@ impl LazyRange {
                 }
                 None => &[],
             };
+
             let header = Header::of(record.len());
             let field_len = header.len() + record.len();
             // `encoded_len` still includes the unread part of the current record.
             let left = (self.encoded_len + self.record_offset).checked_sub(field_len);
-            if self.record_offset > field_len || left.is_none_or(|left| self.len == 1 && left > 0) {
+            let is_last = self.len == 1;
+            let fits = left.is_some_and(|left| !is_last || left == 0);
+            if self.record_offset > field_len || !fits {
                 return Err(Error::Damaged("the length of a record does not match the index".into()));
             }
+
             let before = self.record_offset;
             if before < header.len() {
                 self.record_offset += put_part(out, &header[before..], until);
@@ -286,6 +294,7 @@ impl LazyRange {
                 self.record_offset += put_part(out, &record[self.record_offset - header.len()..], until);
             }
             self.encoded_len -= self.record_offset - before;
+
             if self.record_offset == field_len {
                 self.record_offset = 0;
                 self.batch_pos += 1;
@@ -300,7 +309,9 @@ impl LazyRange {
     fn look_up(&mut self, tx: &ReadTx) -> Result<(), Error> {
         self.batch_pos = 0;
         self.yields.consume(YIELD_UNITS_PER_BATCH);
-        let (found, revoked) = (&mut self.found, self.revoked);
+
+        let revoked = self.revoked;
+        let found = &mut self.found;
         found.clear();
         found.extend(self.batch.iter().map(|_| LocatedRecord::Pending(Bytes::new())));
         let missing = |revision| if revoked { Error::Compacted } else { Error::missing(revision) };
@@ -310,7 +321,10 @@ impl LazyRange {
                 ValueRef::Committed(record) => LocatedRecord::InFile(record.location()),
             };
         })?;
-        (0..PREFETCH).for_each(|nth| self.prefetch(tx, nth));
+
+        for nth in 0..PREFETCH {
+            self.prefetch(tx, nth);
+        }
         Ok(())
     }
 
@@ -322,27 +336,30 @@ impl LazyRange {
     }
 }
 
-/// Returns a record of which `sent` bytes have left, and up to `room` leave now. It is checked before its first part, and
-/// again before its last one, which a slow client may take much later.
+/// Returns a record of which `sent` bytes have been sent, and up to `room` bytes are sent now. Its checksum is verified
+/// before the first part, and again before the last one, which a slow client may take much later.
 fn read_part(tx: &ReadTx, place: ValueLocation, sent: usize, room: usize) -> Result<&[u8], Error> {
     let Some(stored) = tx.value_at(place) else { return Ok(&[]) };
     let is_middle = sent > 0 && sent.saturating_add(room) < stored.unchecked_value().len();
     Ok(if is_middle { stored.unchecked_value() } else { stored.value()? })
 }
 
+/// Maximum length of a [`Header`]: one byte for the tag, and ten for a varint.
+const HEADER_BYTES_MAX: usize = 11;
+
 /// Tag and length that precede a record.
 struct Header {
-    bytes: [u8; 11],
+    bytes: [u8; HEADER_BYTES_MAX],
     len: usize,
 }
 
 impl Header {
     fn of(record_len: usize) -> Header {
-        let mut bytes = [0; 11];
+        let mut bytes = [0; HEADER_BYTES_MAX];
         bytes[0] = FIELD_TAG;
         let mut rest = &mut bytes[1..];
         encode_varint(record_len as u64, &mut rest);
-        let len = 11 - rest.len();
+        let len = HEADER_BYTES_MAX - rest.len();
         Header { bytes, len }
     }
 }
@@ -439,6 +456,7 @@ pub(crate) fn find<'a>(
     // Adjacent keys were often written in order. The stable sort is fast for such input.
     sorted.sort_by_key(|(revision, _)| *revision);
     let keys: Vec<[u8; REVISION_LEN]> = sorted.iter().map(|(revision, _)| revision.to_bytes()).collect();
+
     let mut lost = None;
     lookup.find_all(&keys, |place, record| match (record, sorted[place]) {
         (Some(record), (_, nth)) => each(nth, record),
@@ -459,6 +477,7 @@ struct PackedRevisions {
 
 impl PackedRevisions {
     fn push(&mut self, revision: Revision) {
+        // Two varints.
         const ENCODED_MAX: usize = 20;
         if self.chunks.back().is_none_or(|chunk| chunk.len() + ENCODED_MAX > CHUNK_BYTES) {
             // Most results are short.

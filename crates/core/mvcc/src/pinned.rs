@@ -1,4 +1,5 @@
 //! The keys at one point of the log, and a hash of them that does not depend on the progress of a compaction.
+
 use backend::{Bucket, ReadTx};
 
 use crate::sequence::Sequence;
@@ -19,7 +20,8 @@ impl KvReader {
     /// Pins the current state. The writer must not change the store during the call.
     #[must_use]
     pub fn pin_keys(&self) -> PinnedKeys {
-        let (revision, compact_revision) = (self.shared.current(), self.shared.compacted());
+        let revision = self.shared.current();
+        let compact_revision = self.shared.compacted();
         PinnedKeys { revision, compact_revision, tx: self.backend.read(), reader: self.clone() }
     }
 }
@@ -37,7 +39,10 @@ impl PinnedKeys {
         if self.reader.shared.compacted() != compacted {
             return Ok(None);
         }
-        let (mut crc, mut sequence, mut found) = (0, Sequence::after(compacted), 0);
+
+        let mut crc = 0;
+        let mut sequence = Sequence::after(compacted);
+        let mut found = 0;
         let mut records = 0_usize;
         let scanned = self.tx.for_each(Bucket::Key, &[], None, |key, value| {
             if records.is_multiple_of(RECORDS_PER_CHECK) && is_canceled() {
@@ -45,7 +50,10 @@ impl PinnedKeys {
             }
             records += 1;
             let revision = record::decode_key(key)?.revision;
-            if revision.main <= self.revision && (revision.main > compacted || kept.contains(revision)) {
+
+            let is_readable =
+                revision.main <= self.revision && (revision.main > compacted || kept.contains(revision));
+            if is_readable {
                 record::fields(value, revision)?;
                 sequence.add(revision)?;
                 found += usize::from(revision.main <= compacted);
@@ -54,6 +62,7 @@ impl PinnedKeys {
             Ok(())
         });
         self.tx.advise_dont_need();
+
         let hash = match scanned {
             Ok(()) if found < kept.len() => {
                 Err(Error::Damaged(format!("{} keys have no record", kept.len() - found)))
@@ -62,8 +71,10 @@ impl PinnedKeys {
             Err(Stop::Canceled) => Ok(None),
             Err(Stop::Failed(error)) => Err(error),
         };
-        if let Some(error) = hash.as_ref().err().filter(|error| error.is_lost_record()) {
-            self.reader.shared.note(error);
+        if let Err(error) = &hash
+            && error.is_lost_record()
+        {
+            self.reader.shared.record_damage(error);
         }
         hash
     }

@@ -97,12 +97,16 @@ impl KvReader {
 
     /// Whether a query visits at most `max` keys one by one.
     pub fn is_short(&self, query: &RangeQuery, max: usize) -> bool {
+        if query.keys_visited() <= max {
+            return true;
+        }
         let reads_values = query.sort_target == SortTarget::Value && query.sort_order != SortOrder::None;
-        query.keys_visited() <= max
-            || !reads_values && {
-                let range = KeyRange::new(query.key.clone(), query.end.clone());
-                self.shared.index.read().has_at_most(&range, max)
-            }
+        if reads_values {
+            return false;
+        }
+
+        let range = KeyRange::new(query.key.clone(), query.end.clone());
+        self.shared.index.read().has_at_most(&range, max)
     }
 
     /// Reads a range at the query's revision.
@@ -143,7 +147,7 @@ impl View {
     pub(crate) fn select(&self, query: &RangeQuery) -> Result<select::SelectedKeys, Error> {
         let records = select::Records { tx: &self.tx, missing: &|revision| self.missing(revision) };
         let selected = select::select(&self.shared.index, query, self.revision, Some(records));
-        let selected = selected.inspect_err(|error| self.shared.note(error))?;
+        let selected = selected.inspect_err(|error| self.shared.record_damage(error))?;
         self.check()?;
         Ok(selected)
     }
@@ -155,7 +159,7 @@ impl View {
     ) -> Result<RangeResult, Error> {
         let records = select::Records { tx: &self.tx, missing: &|revision| self.missing(revision) };
         let fetched = select::fetch(selected, query, Some(records), |revision| self.record(revision));
-        let mut result = fetched.inspect_err(|error| self.shared.note(error))?;
+        let mut result = fetched.inspect_err(|error| self.shared.record_damage(error))?;
         result.revision = self.current;
         Ok(result)
     }

@@ -38,10 +38,13 @@ pub fn hash_readable_records(tx: &ReadTx) -> Result<ReadableHash, Error> {
 
     // Without the mark of a tombstone, no cut separates two records of one revision.
     let mut cuts = tx.partition_keys(Bucket::Key, PARTS_MAX)?;
-    cuts.iter_mut().for_each(|cut| cut.truncate(REVISION_LEN));
+    for cut in &mut cuts {
+        cut.truncate(REVISION_LEN);
+    }
     let starts = std::iter::once(&[][..]).chain(cuts.iter().map(Vec::as_slice));
     let ends = cuts.iter().map(|cut| Some(cut.as_slice())).chain([None]);
     let ranges = Vec::from_iter(starts.zip(ends));
+
     let start = Sequence::after(compacted);
     let mut parts = in_parallel(&ranges, |(from, to)| Part::read(tx, from, *to, compacted, &start))?;
     let completeness = start.join(parts.iter_mut().map(|part| std::mem::take(&mut part.revisions)));

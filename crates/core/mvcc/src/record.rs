@@ -11,6 +11,16 @@ use proto::mvccpb::KeyValue;
 use crate::revision::REVISION_LEN;
 use crate::{Error, Event, EventKind, RecordKey, Revision};
 
+/// The field numbers of `mvccpb.KeyValue`.
+mod field {
+    pub const KEY: u32 = 1;
+    pub const CREATE_REVISION: u32 = 2;
+    pub const MOD_REVISION: u32 = 3;
+    pub const VERSION: u32 = 4;
+    pub const VALUE: u32 = 5;
+    pub const LEASE: u32 = 6;
+}
+
 /// Decodes a key of bucket `key`.
 pub(crate) fn decode_key(key: &[u8]) -> Result<RecordKey, Error> {
     RecordKey::from_bytes(key)
@@ -68,15 +78,18 @@ pub(crate) fn encode_delete(key: &[u8], revision: Revision) -> Delete {
     const HEADERS: usize = 32;
     let mut all = Vec::with_capacity(HEADERS + REVISION_LEN + key.len());
     all.extend_from_slice(&revision.to_tombstone_bytes());
+
     let record = all.len();
     if !key.is_empty() {
-        encode_key_of_field(1, WireType::LengthDelimited, &mut all);
+        encode_key_of_field(field::KEY, WireType::LengthDelimited, &mut all);
         encode_varint(key.len() as u64, &mut all);
         all.extend_from_slice(key);
     }
+
     let stored_end = all.len();
-    encode_key_of_field(3, WireType::Varint, &mut all);
+    encode_key_of_field(field::MOD_REVISION, WireType::Varint, &mut all);
     encode_varint(revision.main as u64, &mut all);
+
     let all = Bytes::from(all);
     Delete {
         stored_key: all.slice(..record),
@@ -116,15 +129,18 @@ pub(crate) fn fields(record: &[u8], revision: Revision) -> Result<Fields<'_>, Er
     }
 }
 
-/// Appends a record with only the fields that a start needs, as [`backend::Summarize`].
+/// Appends a record with only the fields that are needed to build the index. Implements [`backend::Summarize`].
 pub fn summarize(record: &[u8], out: &mut Vec<u8>) -> bool {
     let Some((Fields { key, create_revision, version, lease, .. }, _)) = read_fields(record) else {
         return false;
     };
-    encode_key_of_field(1, WireType::LengthDelimited, out);
+
+    encode_key_of_field(field::KEY, WireType::LengthDelimited, out);
     encode_varint(key.len() as u64, out);
     out.extend_from_slice(key);
-    for (tag, number) in [(2, create_revision), (4, version), (6, lease)] {
+    let numbers =
+        [(field::CREATE_REVISION, create_revision), (field::VERSION, version), (field::LEASE, lease)];
+    for (tag, number) in numbers {
         if number != 0 {
             prost::encoding::int64::encode(tag, &number, out);
         }
@@ -132,40 +148,43 @@ pub fn summarize(record: &[u8], out: &mut Vec<u8>) -> bool {
     true
 }
 
-/// Also returns the modification revision.
+/// Decodes the fields of a record and its modification revision. Returns `None` if the record is malformed.
 fn read_fields(mut rest: &[u8]) -> Option<(Fields<'_>, i64)> {
     // Members write the fields in this order. Expecting it is much faster than the loop, which reads whatever is left.
-    let key = take_bytes_field(&mut rest, 1)?;
-    let create_revision = take_number_field(&mut rest, 2)?;
-    let mut modified = take_number_field(&mut rest, 3)?;
-    let version = take_number_field(&mut rest, 4)?;
-    let value = take_bytes_field(&mut rest, 5)?;
-    let lease = take_number_field(&mut rest, 6)?;
+    let key = take_bytes_field(&mut rest, field::KEY)?;
+    let create_revision = take_number_field(&mut rest, field::CREATE_REVISION)?;
+    let mut modified = take_number_field(&mut rest, field::MOD_REVISION)?;
+    let version = take_number_field(&mut rest, field::VERSION)?;
+    let value = take_bytes_field(&mut rest, field::VALUE)?;
+    let lease = take_number_field(&mut rest, field::LEASE)?;
 
     let mut fields = Fields { key, create_revision, version, lease, value };
     while !rest.is_empty() {
         let (tag, wire_type) = decode_key_of_field(&mut rest).ok()?;
         match (tag, wire_type) {
-            (1 | 5, WireType::LengthDelimited) => {
+            (field::KEY | field::VALUE, WireType::LengthDelimited) => {
                 let len = usize::try_from(decode_varint(&mut rest).ok()?).ok()?;
                 let (bytes, remaining) = rest.split_at_checked(len)?;
                 rest = remaining;
-                if tag == 1 {
+                if tag == field::KEY {
                     fields.key = bytes;
                 } else {
                     fields.value = bytes;
                 }
             }
-            (2 | 3 | 4 | 6, WireType::Varint) => {
+            (
+                field::CREATE_REVISION | field::MOD_REVISION | field::VERSION | field::LEASE,
+                WireType::Varint,
+            ) => {
                 let number = decode_varint(&mut rest).ok()? as i64;
                 match tag {
-                    2 => fields.create_revision = number,
-                    4 => fields.version = number,
-                    6 => fields.lease = number,
+                    field::CREATE_REVISION => fields.create_revision = number,
+                    field::VERSION => fields.version = number,
+                    field::LEASE => fields.lease = number,
                     _ => modified = number,
                 }
             }
-            (1..=6, _) => return None,
+            (field::KEY..=field::LEASE, _) => return None,
             _ => skip_field(wire_type, tag, &mut rest, DecodeContext::default()).ok()?,
         }
     }
@@ -174,14 +193,14 @@ fn read_fields(mut rest: &[u8]) -> Option<(Fields<'_>, i64)> {
 
 /// Splits off the field `tag` if it comes next, and otherwise returns 0. Returns `None` if the field is malformed.
 #[inline(always)]
-fn take_number_field(rest: &mut &[u8], tag: u8) -> Option<i64> {
-    take_varint_after(rest, tag << 3 | WireType::Varint as u8).map(u64::cast_signed)
+fn take_number_field(rest: &mut &[u8], tag: u32) -> Option<i64> {
+    take_varint_after(rest, (tag as u8) << 3 | WireType::Varint as u8).map(u64::cast_signed)
 }
 
 /// Like [`take_number_field`], for a field of bytes.
 #[inline(always)]
-fn take_bytes_field<'a>(rest: &mut &'a [u8], tag: u8) -> Option<&'a [u8]> {
-    let len = take_varint_after(rest, tag << 3 | WireType::LengthDelimited as u8)?;
+fn take_bytes_field<'a>(rest: &mut &'a [u8], tag: u32) -> Option<&'a [u8]> {
+    let len = take_varint_after(rest, (tag as u8) << 3 | WireType::LengthDelimited as u8)?;
     rest.split_off(..usize::try_from(len).ok()?)
 }
 

@@ -32,14 +32,17 @@ pub(crate) fn open(backend: &ReadTx, outline: Option<Outline>, rules: &Rules) ->
     let stored_finished_revision = read_compact_revision(backend, schema::meta::FINISHED_COMPACT)?;
     let finished = stored_finished_revision.unwrap_or(-1);
     let scheduled = stored_scheduled_revision.unwrap_or(0);
+
     let runs = outline.map_or_else(|| scan(backend), |outline| read_outline(&outline))?;
     let newest = runs.iter().map(Run::newest).max().unwrap_or(0);
     let current = newest.max(finished).max(scheduled).max(1);
     if current == i64::MAX {
         return Err(Error::greatest_revision());
     }
+
     let mut sequence = Sequence::after(finished.max(scheduled));
     let gap = runs.iter().flat_map(Run::revisions).find_map(|revision| sequence.add(revision).err());
+
     let mut compactions = VecDeque::new();
     // Unlike etcd, this also resumes an interrupted compaction of revision 0, so that all members refuse the same
     // revisions.
@@ -47,6 +50,7 @@ pub(crate) fn open(backend: &ReadTx, outline: Option<Outline>, rules: &Rules) ->
     if resumes {
         compactions.push_back(Compaction::new(scheduled, finished, false));
     }
+
     let index = Index::new(run::merge(&runs, finished.max(scheduled))?);
     let shared = Shared {
         ledger: Ledger::open(rules, &runs, &index),
@@ -65,7 +69,8 @@ pub(crate) fn open(backend: &ReadTx, outline: Option<Outline>, rules: &Rules) ->
 
 /// Returns the bounds of the parts of a scan.
 fn cuts(tx: &ReadTx) -> Result<Vec<Vec<u8>>, Error> {
-    let (from, to) = (FIRST.to_bytes(), END.to_bytes());
+    let from = FIRST.to_bytes();
+    let to = END.to_bytes();
     let inner = tx
         .partition_keys(Bucket::Key, PARTS_MAX)?
         .into_iter()
@@ -121,7 +126,8 @@ fn check_part(tx: &ReadTx, from: &[u8], to: &[u8], start: &Sequence) -> Result<P
 
 /// Like [`scan`], without reading the database.
 fn read_outline(outline: &Outline) -> Result<Vec<Run>, Error> {
-    let (from, to) = (FIRST.to_bytes(), END.to_bytes());
+    let from = FIRST.to_bytes();
+    let to = END.to_bytes();
     run::in_parallel(&outline.parts(PARTS_MAX), |part| {
         let mut run = Run::default();
         for summary in part.clone().filter(|summary| (&from[..]..&to[..]).contains(&summary.key)) {
@@ -137,7 +143,8 @@ fn read_outline(outline: &Outline) -> Result<Vec<Run>, Error> {
 /// # Errors
 /// [`Error::Damaged`] if a record or a summary is malformed, [`Error::Backend`].
 pub fn outline_matches_records(outline: &Outline, tx: &ReadTx) -> Result<bool, Error> {
-    let (outlined, scanned) = (read_outline(outline)?, scan(tx)?);
+    let outlined = read_outline(outline)?;
+    let scanned = scan(tx)?;
     Ok(outlined.iter().flat_map(Run::contents).eq(scanned.iter().flat_map(Run::contents)))
 }
 

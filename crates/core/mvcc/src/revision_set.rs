@@ -10,14 +10,16 @@ const GROUP_LEN: i64 = u64::BITS as i64;
 /// A sparse bitmap of revisions.
 #[derive(Debug, Default)]
 pub(crate) struct RevisionSet {
-    /// By group and position within it. A word has one of the first sub-revisions of all main revisions of the group, or
-    /// consecutive later sub-revisions of one of them, of which a large delete has millions.
+    /// Words by group and position within the group. For a sub-revision below `GROUP_LEN`, a word has one bit for each main
+    /// revision of the group. For later sub-revisions, of which a large delete has millions, a word covers consecutive
+    /// sub-revisions of one main revision.
     words: BTreeMap<(i64, i64), u64>,
 }
 
 /// Returns the key of the word of a revision, and the mask of its bit.
 fn locate(revision: Revision) -> ((i64, i64), u64) {
-    let (group, nth) = (revision.main.div_euclid(GROUP_LEN), revision.main.rem_euclid(GROUP_LEN));
+    let group = revision.main.div_euclid(GROUP_LEN);
+    let nth = revision.main.rem_euclid(GROUP_LEN);
     match revision.sub {
         ..GROUP_LEN => ((group, revision.sub), 1 << nth),
         sub => ((group, sub - sub % GROUP_LEN + nth), 1 << (sub % GROUP_LEN)),

@@ -69,7 +69,7 @@ impl Run {
         Ok(())
     }
 
-    /// Returns all that the run has of each record, in revision order.
+    /// Returns the key and the fields of each record, in revision order, for comparing runs.
     pub fn contents(&self) -> impl Iterator<Item = impl PartialEq> {
         self.records.iter().enumerate().map(|(pos, record)| (self.keys.get(pos), record))
     }
@@ -92,6 +92,7 @@ impl Run {
         let Some(first) = all.next() else { return };
         // The bytes after the common prefix decide most comparisons.
         let shared = all.fold(first.len(), |shared, key| shared_len(&first[..shared], key));
+
         let head_of = |pos: usize| (head(keys.get(pos), shared), pos as u32);
         let mut order: Vec<(u64, u32)> = (0..keys.len()).map(head_of).collect();
         let key = |item: &(u64, u32)| keys.get(item.1 as usize);
@@ -109,10 +110,12 @@ impl Run {
         self.keys.get(self.order[pos] as usize)
     }
 
-    /// Loads the next keys and records in key order. They are scattered, and here their cache misses overlap.
+    /// Loads the next keys and records in key order into the CPU cache. They are scattered in memory, and loading them
+    /// together lets their cache misses overlap.
     fn preload(&self, from: usize) {
         for pos in self.order[from..].iter().take(PRELOADED).map(|pos| *pos as usize) {
-            let (key, record) = (self.keys.get(pos), &self.records[pos]);
+            let key = self.keys.get(pos);
+            let record = &self.records[pos];
             std::hint::black_box((
                 key.first().copied(),
                 key.last().copied(),
@@ -137,6 +140,7 @@ pub(crate) fn merge(runs: &[Run], compacted: i64) -> Result<Vec<Block>, Error> {
             std::iter::once(0).chain(inner).chain([run.order.len()]).collect()
         })
         .collect();
+
     let parts: Vec<usize> = (0..=cuts.len()).collect();
     let merged = in_parallel(&parts, |part| {
         let range = |positions: &Vec<usize>| positions[*part]..positions[part + 1];
@@ -165,20 +169,26 @@ fn merge_part(runs: &[Run], mut ranges: Vec<Range<usize>>, compacted: i64) -> Re
     let mut ends = ends.flat_map(|(run, range)| [run.key(range.start), run.key(range.end - 1)]);
     let Some(first) = ends.next() else { return Ok(Vec::new()) };
     let shared = ends.fold(first.len(), |shared, key| shared_len(&first[..shared], key));
+
     let next_of = |number: usize, pos: usize| {
         let key = runs[number].key(pos);
         Reverse((head(key, shared), key, number))
     };
     let mut next: BinaryHeap<Reverse<(u64, &[u8], usize)>> = BinaryHeap::with_capacity(runs.len());
     for (number, range) in ranges.iter().enumerate() {
-        next.extend((!range.is_empty()).then(|| next_of(number, range.start)));
+        if !range.is_empty() {
+            next.push(next_of(number, range.start));
+        }
     }
+
     let mut builder = BlockBuilder::default();
     while let Some(mut least) = next.peek_mut() {
         let (_, key, number) = least.0;
-        let (run, range) = (&runs[number], &mut ranges[number]);
+        let run = &runs[number];
+        let range = &mut ranges[number];
         let pos = run.order[range.start] as usize;
         builder.add(key, &run.records[pos], compacted)?;
+
         range.start += 1;
         if range.start >= range.end {
             std::collections::binary_heap::PeekMut::pop(least);
@@ -211,6 +221,7 @@ impl BlockBuilder {
             version: record.version,
             record_len: record.len,
         };
+
         match self.histories.last_mut() {
             Some(history) if self.keys.get(self.keys.len() - 1) == key => {
                 if history.newest() >= Some(revision) {
@@ -218,12 +229,13 @@ impl BlockBuilder {
                 }
                 let mut skips_versions = false;
                 // A repeated tombstone changes nothing; etcd ignores it, too.
-                let _changed = match record.tombstone {
-                    true => history.tombstone(revision),
-                    false => history.put(revision, |_, version| {
+                let _changed = if record.tombstone {
+                    history.tombstone(revision)
+                } else {
+                    history.put(revision, |_, version| {
                         skips_versions = version < record.version;
                         record.len
-                    }),
+                    })
                 };
                 // A compaction that has met an unreadable node has left earlier records behind.
                 if skips_versions && revision.main <= compacted {
@@ -235,12 +247,15 @@ impl BlockBuilder {
                     self.end_block();
                 }
                 self.keys.push(&[], key);
-                self.histories.push(match record.tombstone {
-                    true => History::from_tombstone(revision),
-                    false => History::from_put(meta),
-                });
+                let history = if record.tombstone {
+                    History::from_tombstone(revision)
+                } else {
+                    History::from_put(meta)
+                };
+                self.histories.push(history);
             }
         }
+
         self.leases.replace(self.keys.len() - 1, if record.tombstone { 0 } else { record.lease });
         Ok(())
     }
@@ -271,10 +286,15 @@ pub(crate) fn in_parallel<T: Sync, R: Send>(
     let next = AtomicUsize::new(0);
     let done: Vec<Mutex<Option<Result<R, Error>>>> = items.iter().map(|_| Mutex::new(None)).collect();
     let worker = || {
-        while let Some(number) = Some(next.fetch_add(1, Relaxed)).filter(|number| *number < items.len()) {
+        loop {
+            let number = next.fetch_add(1, Relaxed);
+            if number >= items.len() {
+                break;
+            }
             *done[number].lock() = Some(work(&items[number]));
         }
     };
+
     let threads =
         std::thread::available_parallelism().map_or(1, usize::from).min(THREADS_MAX).min(items.len());
     std::thread::scope(|scope| {

@@ -58,7 +58,11 @@ pub(crate) fn walk(
     sink: &mut impl Sink,
 ) -> Result<i64, Error> {
     let mut rest = Some(KeyRange::new(query.key.clone(), query.end.clone()));
-    let (mut count, mut enough, mut yields) = (0, query.count_only, YieldBudget::default());
+    let mut count = 0;
+    let mut enough = query.count_only;
+    let mut yields = YieldBudget::default();
+
+    // Pass keys to the sink until it has enough.
     while let Some(range) = rest.take_if(|_| !enough) {
         yields.consume(YIELD_UNITS_PER_LOCK);
         let last = index.read().visit_with_leases(&range, at, KEYS_PER_LOCK, |key, meta, lease| {
@@ -73,6 +77,8 @@ pub(crate) fn walk(
         sink.after_unlock()?;
         rest = last.and_then(|last| range.after(&last));
     }
+
+    // The remaining keys are only counted.
     while let Some(range) = rest.take_if(|_| !query.skip_count) {
         yields.consume(1);
         let (part, last) = index.read().count(&range, at, KEYS_PER_LOCK);

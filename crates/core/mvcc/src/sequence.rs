@@ -30,7 +30,9 @@ impl Sequence {
         if revision.main <= self.floor && main == self.floor {
             return Ok(());
         }
-        if revision != Revision::new(main, sub + 1) && revision != Revision::new(main.saturating_add(1), 0) {
+        let is_next =
+            revision == Revision::new(main, sub + 1) || revision == Revision::new(main.saturating_add(1), 0);
+        if !is_next {
             return Err(Error::Damaged(format!(
                 "records are missing between revisions {main} and {}",
                 revision.main
@@ -45,7 +47,9 @@ impl Sequence {
         for PartialSequence { ends, gap } in parts {
             let Some((first, at_end)) = ends else { continue };
             self.add(first)?;
-            gap.map_or(Ok(()), Err)?;
+            if let Some(error) = gap {
+                return Err(error);
+            }
             self = at_end;
         }
         Ok(())
@@ -53,10 +57,10 @@ impl Sequence {
 
     /// Checks that the records have reached the main revision `end`.
     pub fn finish(&self, end: i64) -> Result<(), Error> {
-        match self.last.main < end {
-            true => Err(Error::Damaged(format!("records are missing after revision {}", self.last.main))),
-            false => Ok(()),
+        if self.last.main < end {
+            return Err(Error::Damaged(format!("records are missing after revision {}", self.last.main)));
         }
+        Ok(())
     }
 }
 
@@ -70,7 +74,7 @@ pub(crate) struct PartialSequence {
 }
 
 impl PartialSequence {
-    /// `start` is the state before the first part.
+    /// Adds the next revision of this part. `start` is the state before the first part.
     pub fn add(&mut self, start: &Sequence, revision: Revision) {
         match &mut self.ends {
             None => self.ends = Some((revision, start.skipped_to(revision))),

@@ -94,12 +94,14 @@ impl Group {
         let Some(rest) = key.strip_prefix(self.shared()) else {
             return if key < self.shared() { 0 } else { self.slots.len() - 1 };
         };
+
         let head = long_head(rest);
         let from = partition_point(&self.slots, |slot| slot.head < head);
         let same_head = |slot: &Slot| slot.head == head;
         if !self.slots.get(from).is_some_and(same_head) {
             return from.saturating_sub(1);
         }
+
         let not_above = |slot: &Slot| same_head(slot) && slot.block.begins_at_or_before(key);
         (from + self.slots[from..].partition_point(not_above)).saturating_sub(1)
     }
@@ -164,7 +166,9 @@ impl Slots {
         let Some((group, later)) = self.groups[nth..].split_first_mut() else {
             return self.groups.push(Group::new(0, vec![slot]));
         };
-        later.iter_mut().for_each(|group| group.first += 1);
+        for later_group in later {
+            later_group.first += 1;
+        }
         group.slots.insert(at, slot);
         group.set_head(at);
 
@@ -177,7 +181,9 @@ impl Slots {
 
     pub fn remove(&mut self, number: usize) -> Slot {
         let (nth, at) = self.locate(number);
-        self.groups[nth + 1..].iter_mut().for_each(|group| group.first -= 1);
+        for later_group in &mut self.groups[nth + 1..] {
+            later_group.first -= 1;
+        }
         let group = &mut self.groups[nth];
         let slot = group.slots.remove(at);
         if group.slots.is_empty() {

@@ -23,15 +23,19 @@ const LISTED_MAX: usize = 5;
 impl KvReader {
     /// Visits all keys of a file with these sizes. Concurrent writes make the result approximate.
     pub fn usage(&self, file_bytes: u64, in_use_bytes: u64) -> SpaceUse {
-        let (mut rewritten, compacted) = (BTreeMap::new(), self.compact_revision());
-        let (mut bytes, mut prefixes, mut yields) =
-            (0, BTreeMap::<Vec<u8>, u64>::new(), YieldBudget::default());
+        let compacted = self.compact_revision();
+        let mut live_bytes = 0;
+        let mut prefixes = BTreeMap::<Vec<u8>, u64>::new();
+        let mut rewritten = BTreeMap::new();
+        let mut yields = YieldBudget::default();
+
         let mut rest = Some(KeyRange::From(Bytes::new()));
         while let Some(range) = rest {
             let index = self.shared.index.read();
             let last = index.visit(&range, self.current_revision(), KEYS_PER_LOCK, |key, meta| {
-                let (prefix, size) = (usage::prefix_of(key), u64::from(meta.record_len) + RECORD_BYTES);
-                bytes += size;
+                let prefix = usage::prefix_of(key);
+                let size = u64::from(meta.record_len) + RECORD_BYTES;
+                live_bytes += size;
                 if meta.version > 1 && meta.modified.main > compacted {
                     let oldest = index
                         .get(key, compacted)
@@ -47,22 +51,24 @@ impl KvReader {
             });
             drop(index);
             rest = last.and_then(|last| range.after(&last));
-            for sizes in
-                [&mut prefixes, &mut rewritten].into_iter().filter(|sizes| sizes.len() >= PREFIXES_MAX)
-            {
-                *sizes = largest(std::mem::take(sizes), PREFIXES_MAX / 2).into_iter().collect();
+
+            for sizes in [&mut prefixes, &mut rewritten] {
+                if sizes.len() >= PREFIXES_MAX {
+                    *sizes = largest(std::mem::take(sizes), PREFIXES_MAX / 2).into_iter().collect();
+                }
             }
             yields.consume(KEYS_PER_LOCK);
         }
+
         let [largest_prefixes, rewritten_keys] = [prefixes, rewritten].map(|sizes| {
             largest(sizes, LISTED_MAX)
                 .into_iter()
                 .map(|(name, bytes)| (usage::prefix_text(&name), bytes))
                 .collect()
         });
-        let (history_bytes, free_bytes) =
-            (in_use_bytes.saturating_sub(bytes), file_bytes.saturating_sub(in_use_bytes));
-        SpaceUse { live_bytes: bytes, history_bytes, free_bytes, largest_prefixes, rewritten_keys }
+        let history_bytes = in_use_bytes.saturating_sub(live_bytes);
+        let free_bytes = file_bytes.saturating_sub(in_use_bytes);
+        SpaceUse { live_bytes, history_bytes, free_bytes, largest_prefixes, rewritten_keys }
     }
 }
 

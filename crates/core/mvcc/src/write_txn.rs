@@ -127,9 +127,12 @@ impl<'a> WriteTxn<'a> {
         if old.is_none() {
             self.shared.tombstone_bytes.fetch_add(tombstone_bytes(kv.key.len()), Ordering::Relaxed);
         }
-        (kv.create_revision, kv.version) = (create_revision, version);
+
+        kv.create_revision = create_revision;
+        kv.version = version;
         let (stored_key, stored) = record::encode_stored(&kv, revision);
         self.backend.put(Bucket::Key, stored_key, stored.clone());
+
         // Watchers get the record from before the transaction, also if that has already put the key.
         let before = old.map(|old| old.modified).filter(|old| old.main < revision.main);
         self.events.push(Event {
@@ -220,11 +223,12 @@ impl<'a> WriteTxn<'a> {
         if at < self.shared.compacted() {
             return Err(Error::Compacted);
         }
+
         let tx = (!query.end.is_empty()).then(|| self.backend.read());
         let records = tx.as_ref().map(|tx| select::Records { tx, missing: &Error::missing });
         let mut result = select::select(&self.shared.index, query, at, records)
             .and_then(|selected| select::fetch(selected, query, records, |revision| self.record(revision)))
-            .inspect_err(|error| self.shared.note(error))?;
+            .inspect_err(|error| self.shared.record_damage(error))?;
         result.revision = current;
         Ok(result)
     }
@@ -240,7 +244,9 @@ impl<'a> WriteTxn<'a> {
     /// [`Error::Damaged`] if the record is missing.
     pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
         let meta = self.shared.index.read().get(key, self.revision());
-        meta.map(|meta| self.record(meta.modified)).transpose().inspect_err(|error| self.shared.note(error))
+        meta.map(|meta| self.record(meta.modified))
+            .transpose()
+            .inspect_err(|error| self.shared.record_damage(error))
     }
 
     /// Like [`WriteTxn::get`], but returns only the revisions and the version, for which no record is read.
@@ -340,7 +346,7 @@ mod tests {
         let mut next = Revision::new(3, 5);
         for part in &parts {
             for (nth, key) in part.keys().enumerate() {
-                assert!(index.holds(key, Revision::new(3, next.sub + nth as i64)));
+                assert!(index.contains_revision(key, Revision::new(3, next.sub + nth as i64)));
             }
             next = part.next();
         }

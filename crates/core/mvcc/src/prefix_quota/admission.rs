@@ -14,6 +14,11 @@ use super::ledger::{Account, size};
 use super::policy::{self, Change};
 use crate::KvReader;
 
+/// A member's writes in flight may take one of this many parts of the room that a prefix has left.
+const ROOM_PARTS: u64 = 16;
+/// However little room is left, they may take one of this many parts of the prefix's limit.
+const LIMIT_PARTS: u64 = 200;
+
 /// The bytes by prefix that this member has admitted, and not yet applied.
 #[derive(Default)]
 pub struct InFlight(Mutex<BTreeMap<Bytes, u64>>);
@@ -30,14 +35,14 @@ pub enum Decision<'a> {
     Unlimited,
     /// Propose the write.
     Admit(Reservation<'a>),
-    /// Ask again after a [`Reservation`] was dropped.
+    /// Decide again after a [`Reservation`] was dropped.
     Wait,
     /// This prefix has no room.
     Refuse(QuotaUse),
 }
 
 impl InFlight {
-    /// Decides on a write with `puts`. `has_room` says whether the file can take that many bytes beyond a limit.
+    /// Decides on a write with `puts`. `has_room` returns whether the file can take a number of bytes beyond a limit.
     pub fn decide(
         &self,
         kv: &KvReader,
@@ -47,14 +52,18 @@ impl InFlight {
         let Some(ledger) = &kv.shared.ledger else { return Decision::Unlimited };
         let mut by_prefix = BTreeMap::<_, Vec<&PutRequest>>::new();
         for put in puts {
-            ledger.rules.prefixes(&put.key).for_each(|prefix| by_prefix.entry(prefix).or_default().push(put));
+            for prefix in ledger.rules.prefixes(&put.key) {
+                by_prefix.entry(prefix).or_default().push(put);
+            }
         }
         if by_prefix.is_empty() {
             return Decision::Unlimited;
         }
+
         // A write enters the ledger before it leaves this map, so none is missed while the map is locked.
         let mut pending = self.0.lock();
-        let (mut bytes, mut must_wait) = (Vec::new(), false);
+        let mut bytes = Vec::new();
+        let mut must_wait = false;
         for ((prefix, rule), puts) in by_prefix {
             let prefix = &*prefix;
             let account = ledger.account(prefix, rule);
@@ -63,14 +72,17 @@ impl InFlight {
             let Some(cost) = cost(kv, account, &puts).filter(fits) else {
                 return Decision::Refuse(ledger.describe(prefix, &account));
             };
-            // The other members fill the same room unseen, so each takes only a part of it at a time.
-            let part = (room / 16).max(account.limit_bytes / 200);
+
+            // The other members fill the same room without this member's knowledge, so each takes only a part of it at a
+            // time.
+            let part = (room / ROOM_PARTS).max(account.limit_bytes / LIMIT_PARTS);
             must_wait |= pending.get(prefix).is_some_and(|ahead| *ahead >= part || ahead + cost > room);
             bytes.push((Bytes::copy_from_slice(prefix), cost));
         }
         if must_wait {
             return Decision::Wait;
         }
+
         for (prefix, cost) in &bytes {
             *pending.entry(prefix.clone()).or_default() += cost;
         }
@@ -108,7 +120,9 @@ fn cost(kv: &KvReader, mut account: Account, puts: &[&PutRequest]) -> Option<u64
 
 fn change(kv: &KvReader, put: &PutRequest, fitted_at: i64) -> Change {
     let size_at = |create_revision, mod_revision, version| {
-        let (key, value, lease) = (put.key.clone(), put.value.clone(), put.lease);
+        let key = put.key.clone();
+        let value = put.value.clone();
+        let lease = put.lease;
         size(KeyValue { key, create_revision, mod_revision, version, value, lease }.encoded_len())
     };
     let index = kv.shared.index.read();
@@ -116,6 +130,7 @@ fn change(kv: &KvReader, put: &PutRequest, fitted_at: i64) -> Change {
         let next = kv.current_revision() + 1;
         return Change { old_bytes: 0, new_bytes: size_at(next, next, 1), rewrites: 0 };
     };
+
     let earlier = index.get(&put.key, fitted_at.max(kv.compact_revision()));
     let earlier = earlier.filter(|earlier| earlier.create_revision == old.create_revision);
     let old_bytes = size(old.record_len as usize);

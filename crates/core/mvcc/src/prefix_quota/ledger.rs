@@ -14,7 +14,7 @@ use crate::run::Run;
 use crate::usage::RECORD_BYTES;
 use crate::{KvReader, Revision};
 
-/// With this many accounts, the emptier half is forgotten.
+/// When the ledger has this many accounts, it drops the emptier half.
 const ACCOUNTS_MAX: usize = if cfg!(test) { 8 } else { 32_768 };
 
 /// The space of a prefix.
@@ -59,14 +59,17 @@ pub(super) fn size(record_len: usize) -> u64 {
 #[derive(Debug)]
 pub(crate) struct Ledger {
     pub(super) rules: Rules,
-    /// Whoever holds this lock must not lock the index.
+    /// Lock order: the index must not be locked while this lock is held.
     accounts: Mutex<BTreeMap<Box<[u8]>, Account>>,
 }
 
 impl Ledger {
     /// Counts the records of a store that is being opened. Returns `None` without rules.
     pub fn open(rules: &Rules, runs: &[Run], index: &Index) -> Option<Ledger> {
-        rules.all().first()?;
+        if rules.all().is_empty() {
+            return None;
+        }
+
         let ledger = Ledger { rules: rules.clone(), accounts: Mutex::default() };
         for (key, revision, len) in runs.iter().flat_map(Run::lengths) {
             ledger.add(key, revision, len, |_| {});
@@ -133,6 +136,7 @@ impl Ledger {
                 let median = *ranks.select_nth_unstable(ACCOUNTS_MAX / 2).1;
                 accounts.retain(|_, account| account.rank() < median);
             }
+
             let account = match accounts.get_mut(prefix) {
                 Some(account) => account,
                 None => accounts.entry(prefix.into()).or_insert(self.empty(rule, revision)),

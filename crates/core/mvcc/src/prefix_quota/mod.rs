@@ -1,6 +1,6 @@
 //! Limits on the space of prefixes (docs/decisions/0047).
 //!
-//! [`Rules`] map keys to prefixes. The writer counts their records in a ledger, which it never reads. [`InFlight`]
+//! [`Rules`] map keys to prefixes. The writer counts their records in a ledger, on which no result depends. [`InFlight`]
 //! decides whether a write may be proposed.
 
 mod admission;

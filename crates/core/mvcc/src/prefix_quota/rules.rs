@@ -4,10 +4,11 @@ use std::borrow::Cow;
 use std::cmp::Reverse;
 
 const RULES_MAX: usize = 256;
-/// Longer prefixes are cut.
+/// Longer prefixes are truncated.
 const PREFIX_BYTES_MAX: usize = 512;
 /// A smaller size most likely lacks its unit.
 const LIMIT_BYTES_MIN: f64 = 1000.0;
+const LIMIT_BYTES_MAX: f64 = 1e15;
 /// After the prefix of a Kubernetes API server, this stands for each namespace.
 const NAMESPACES: &str = "**/";
 
@@ -57,10 +58,8 @@ impl Rules {
     pub(super) fn prefixes<'a>(&self, key: &'a [u8]) -> impl Iterator<Item = (Cow<'a, [u8]>, usize)> {
         self.0.iter().enumerate().filter_map(move |(at, rule)| {
             let prefix = rule.prefix(key)?;
-            self.0[..at]
-                .iter()
-                .all(|earlier| earlier.prefix(key).as_ref() != Some(&prefix))
-                .then_some((prefix, at))
+            let is_first = self.0[..at].iter().all(|earlier| earlier.prefix(key).as_ref() != Some(&prefix));
+            is_first.then_some((prefix, at))
         })
     }
 }
@@ -98,6 +97,7 @@ impl Rule {
         let Some(root) = by_namespace.or_else(by_kind) else {
             return matched_len(&self.pattern, key).map(cut);
         };
+
         let (root, path) = key.split_at(matched_len(root, key)?);
         let kind_len = root.len()
             + kubestore::resource_len(path).map(|len| len + 1).or(directory(path).map(<[u8]>::len))?;
@@ -117,9 +117,10 @@ impl Rule {
 /// Returns the length of the prefix of `key` that matches a pattern.
 fn matched_len(pattern: &str, key: &[u8]) -> Option<usize> {
     pattern.as_bytes().split_inclusive(|byte| *byte == b'/').try_fold(0, |len, part| {
-        let name = match part.contains(&b'*') {
-            true => directory(&key[len..]).filter(|name| matches(part, name))?,
-            false => key[len..].get(..part.len()).filter(|name| *name == part)?,
+        let name = if part.contains(&b'*') {
+            directory(&key[len..]).filter(|name| matches(part, name))?
+        } else {
+            key[len..].get(..part.len()).filter(|name| *name == part)?
         };
         Some(len + name.len())
     })
@@ -144,7 +145,9 @@ fn parse_limit(text: &str, quota_bytes: Option<u64>) -> Result<u64, &'static str
     const FORM: &str = "the limit must be a share in %, or a size in B, kB, MB, GB, KiB, MiB or GiB";
     let (number, unit) =
         text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
-    let (number, unit) = (number.parse::<f64>().map_err(|_| FORM)?, unit.trim().to_ascii_lowercase());
+    let number = number.parse::<f64>().map_err(|_| FORM)?;
+    let unit = unit.trim().to_ascii_lowercase();
+
     let unit_bytes = match unit.strip_suffix('b').unwrap_or(&unit) {
         "%" if number > 100.0 => return Err("a share must be at most 100%"),
         "%" => quota_bytes.ok_or("--quota-backend-bytes is off, so the limit must be a size")? as f64 / 100.0,
@@ -155,11 +158,12 @@ fn parse_limit(text: &str, quota_bytes: Option<u64>) -> Result<u64, &'static str
             decimal.or_else(|| power(["", "ki", "mi", "gi", "ti"]).map(|n| 1024_f64.powi(n))).ok_or(FORM)?
         }
     };
+
     let bytes = (number * unit_bytes).round();
-    (LIMIT_BYTES_MIN..=1e15)
-        .contains(&bytes)
-        .then_some(bytes as u64)
-        .ok_or("the limit must be from 1kB to 1000TB")
+    if !(LIMIT_BYTES_MIN..=LIMIT_BYTES_MAX).contains(&bytes) {
+        return Err("the limit must be from 1kB to 1000TB");
+    }
+    Ok(bytes as u64)
 }
 
 #[cfg(test)]

@@ -24,7 +24,8 @@ const COPIES_MAX: usize = 100_000;
 const COPIES_BYTES_MAX: usize = 16 << 20;
 /// Maximum number of revisions per response.
 const REVISIONS_MAX: i64 = 1000;
-/// A revision whose deletes take more memory is huge. Watchers at other revisions would replace its window again and again.
+/// A revision whose deletes take more memory than this is huge, and gets no shared window. Otherwise watchers at other
+/// revisions would replace that window again and again.
 const WINDOW_DELETES_BYTES_MAX: usize = 4 << 20;
 
 /// Progress after a catch-up step.
@@ -60,7 +61,7 @@ struct Step {
     copied: usize,
     /// Size of the responses that were built for single watchers so far.
     copied_bytes: usize,
-    /// A longer response waits for memory.
+    /// A response that is longer than this waits until its memory is reserved.
     unreserved_bytes: usize,
 }
 
@@ -96,6 +97,7 @@ impl WatchHub {
             Order::OldestFirst => self.catch_up_streams.after(self.oldest_first_cursor, STREAMS_MAX),
         };
         let mut step = Step::new(reader, budget, streams.len(), self.unreserved_bytes)?;
+
         match self.catch_up_order {
             Order::RoundRobin => {
                 self.serve_round_robin(&streams, &mut step)?;
@@ -106,6 +108,7 @@ impl WatchHub {
                 self.catch_up_order = Order::RoundRobin;
             }
         }
+
         self.finish_step(&streams, step);
         Ok(if self.has_lagging() { CatchUp::More } else { CatchUp::Idle })
     }
@@ -142,6 +145,7 @@ impl WatchHub {
             }
             self.answer_progress_request(id);
         }
+
         // Watchers that wait for space in their outbox will need the window, too.
         let still_lags = |id| self.streams.get(id).is_some_and(|stream| !stream.lagging.is_empty());
         if !self.has_lagging() && !streams.iter().any(still_lags) {
@@ -166,6 +170,7 @@ impl WatchHub {
             let oldest = stream.lagging.oldest_first().take(step.watchers_per_stream);
             watchers.extend(oldest.map(|(next, serial)| (next, id, serial)));
         }
+
         watchers.sort_unstable();
         for (_, id, serial) in watchers {
             if self.servable(id).is_none() || step.is_over() {
@@ -199,6 +204,7 @@ impl WatchHub {
     fn serve_stream(&mut self, id: StreamId, step: &mut Step) -> Result<bool, Error> {
         let Some(stream) = self.servable(id) else { return Ok(true) };
         let waits_for_turn = stream.waits_for_turn;
+
         let mut last_served = None;
         let mut in_turn = true;
         for serial in stream.lagging.next_in_turn(step.watchers_per_stream) {
@@ -212,6 +218,7 @@ impl WatchHub {
                 break;
             }
         }
+
         if let (Some(stream), Some(serial)) = (self.streams.get_mut(&id), last_served) {
             stream.lagging.set_last_served(serial);
         }
@@ -220,14 +227,20 @@ impl WatchHub {
 
     /// Sends a lagging watcher its events in the window of the step. Returns false if it needs another window.
     fn serve(&mut self, serial: Serial, step: &mut Step) -> Result<bool, Error> {
-        self.try_serve(serial, step)
-            .or_else(|error| self.cancel_unreadable(serial, error, &step.view.shared).map(|()| true))
+        match self.try_serve(serial, step) {
+            Ok(is_served) => Ok(is_served),
+            Err(error) => {
+                self.cancel_unreadable(serial, error, &step.view.shared)?;
+                Ok(true)
+            }
+        }
     }
 
     fn try_serve(&mut self, serial: Serial, step: &mut Step) -> Result<bool, Error> {
         let Some(watcher) = self.watchers.get(&serial) else { return Ok(true) };
         let State::Lagging { next } = watcher.state else { return Ok(true) };
         let current = step.view.revision();
+
         if next < step.compacted {
             self.cancel_compacted(serial, step.compacted);
             return Ok(true);
@@ -274,15 +287,13 @@ impl WatchHub {
                 step.copied_bytes += events.encoded_len();
             }
             watcher.is_idle = false;
-            let (id, stream, fragment) = (watcher.id, watcher.stream, watcher.options.fragment);
+            let id = watcher.id;
+            let stream = watcher.stream;
+            let fragment = watcher.options.fragment;
             // Some clients resume after the revision of the header. Only the last part has the current one, as in Go etcd.
             let is_last_part = last >= current || has_missed_nothing(watcher, last + 1, &step.view);
-            self.push(
-                stream,
-                id,
-                if is_last_part { current } else { last },
-                Kind::Events { events, fragment },
-            );
+            let revision = if is_last_part { current } else { last };
+            self.push(stream, id, revision, Kind::Events { events, fragment });
         }
         #[cfg(feature = "mutations")]
         let last = last + i64::from(self.skips_at_catch_up);
@@ -322,12 +333,15 @@ impl WatchHub {
         };
         let part = huge.part_for(watcher, &step.view)?;
         let prev_kv = watcher.options.prev_kv;
-        if self.part.as_ref().is_some_and(|(kept, window)| *kept == part && window.serves(revision, prev_kv))
-        {
+        let is_kept = self
+            .part
+            .as_ref()
+            .is_some_and(|(kept, window)| *kept == part && window.serves(revision, prev_kv));
+        if is_kept {
             return Ok(true);
         }
 
-        // Many watchers may be too wide, so they are recognized without reading their events.
+        // Many watchers may match too many of the deletes, so this check does not read their events.
         let bytes_max = self.events_bytes_max();
         if part.deletes_bytes_min > bytes_max {
             return Err(Error::TooLong);

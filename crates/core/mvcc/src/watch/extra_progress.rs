@@ -1,10 +1,10 @@
 //! Extra progress notifications, for a short time after a progress request.
 //!
 //! Kubernetes' API server answers gets, lists and conflicts from its cache, once its watch has reached a certain revision.
-//! The first one that waits makes it request progress at once, but the next request only follows after 100 ms. Until
-//! then, the hub tells the stream's watchers with `progress_notify` of each new revision by itself.
+//! The first request that has to wait makes the API server request progress at once, but it sends the next progress request
+//! only after 100 ms. Until then, the hub notifies the stream's watchers with `progress_notify` of each new revision.
 //!
-//! That happens in rounds, so the cost does not grow with the rate of writes. The caller supplies the time.
+//! The hub does this in rounds, so that the cost does not grow with the rate of writes. The caller supplies the time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,23 +17,23 @@ const WINDOW: Duration = Duration::from_millis(150);
 /// The limits on the pause between two rounds.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(10);
-/// Each notification earns this pause, which is about ten times its cost.
+/// Each notification adds this much to the pause, which is about ten times its cost.
 const PAUSE_PER_NOTIFICATION: Duration = Duration::from_micros(100);
-/// The same for a look at a watcher that gets none.
+/// Each watcher that a round visits adds this much to the pause of its stream.
 const PAUSE_PER_WATCHER: Duration = Duration::from_micros(1);
 
 #[derive(Debug, Default)]
 pub(super) struct ExtraProgress {
     requesters: BTreeMap<StreamId, Requester>,
     next_round: Duration,
-    /// All requesters have been told of this revision.
-    told_revision: i64,
+    /// All requesters have been notified of this revision.
+    notified_revision: i64,
 }
 
 #[derive(Debug, Default)]
 struct Requester {
     window_end: Duration,
-    /// A stream with many watchers sits out some rounds, so that it does not slow the others.
+    /// A stream with many watchers skips some rounds, so that it does not slow the others.
     next_turn: Duration,
 }
 
@@ -41,12 +41,12 @@ impl WatchHub {
     /// Begins or extends the time in which a stream gets extra notifications.
     pub fn request_extra_progress(&mut self, stream: StreamId, now: Duration) {
         self.extra_progress.requesters.entry(stream).or_default().window_end = now + WINDOW;
-        self.extra_progress.told_revision = 0;
+        self.extra_progress.notified_revision = 0;
     }
 
     /// Returns whether notifications wait for the next round.
     pub fn owes_extra_progress(&self) -> bool {
-        !self.extra_progress.requesters.is_empty() && self.extra_progress.told_revision < self.revision
+        !self.extra_progress.requesters.is_empty() && self.extra_progress.notified_revision < self.revision
     }
 
     /// Returns the end of the current pause between two rounds, if there is one.
@@ -79,7 +79,7 @@ impl WatchHub {
         self.extra_progress = ExtraProgress {
             requesters,
             next_round: now + (PAUSE_PER_NOTIFICATION * notified_streams).clamp(PAUSE_MIN, PAUSE_MAX),
-            told_revision: if is_complete { self.revision } else { 0 },
+            notified_revision: if is_complete { self.revision } else { 0 },
         };
     }
 
@@ -99,7 +99,8 @@ impl WatchHub {
                 continue;
             }
             if !stream.admits_progress(watcher, revision, self.outbox_max) {
-                // Whatever else is in the way ends only with a later revision.
+                // Another attempt at this revision is needed only if the watcher lags or the outbox is full. Any other
+                // obstacle ends only with a later revision.
                 turn.is_complete &=
                     matches!(watcher.state, State::Synced { .. }) && !stream.is_full(self.outbox_max);
                 continue;
@@ -117,7 +118,7 @@ impl WatchHub {
 
 /// What a round has done for one stream.
 struct Turn {
-    /// The number of watchers that it has looked at.
+    /// The number of watchers that the round has visited.
     watchers: u32,
     notifications: u32,
     /// Whether no watcher needs another attempt at this revision.

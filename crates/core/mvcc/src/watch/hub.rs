@@ -43,6 +43,9 @@ const EVENTS_BYTES_MIN: usize = 16 << 20;
 /// The buffer for hits is only kept for reuse if it has at most this many elements.
 const HITS_KEPT_MAX: usize = 64 * 1024;
 
+/// The watch ID in a response that concerns no single watcher.
+const NO_WATCH_ID: WatchId = -1;
+
 /// The reason for canceling a watcher whose next response does not fit into the memory.
 pub const TOO_LONG: &str = "rpc error: code = ResourceExhausted desc = etcdserver: the events or previous values of one revision are too long; read the keys again and watch from there, or raise the memory limit of the member";
 
@@ -227,7 +230,7 @@ impl WatchHub {
     pub fn refuse(&mut self, stream: StreamId, refusal: Refusal, current_revision: i64) {
         self.streams.entry(stream).or_default();
         self.share_outboxes();
-        self.push(stream, -1, current_revision.max(self.revision), Kind::Refused(refusal));
+        self.push(stream, NO_WATCH_ID, current_revision.max(self.revision), Kind::Refused(refusal));
     }
 
     fn try_add(&mut self, stream: StreamId, spec: WatchSpec, current: i64) -> Result<WatchId, Refusal> {
@@ -235,6 +238,7 @@ impl WatchHub {
             return Err(Refusal::NegativeStart);
         }
         let range = spec.range().ok_or(Refusal::EmptyRange)?;
+
         let slot = self.streams.entry(stream).or_default();
         let id = slot.claim_id(spec.id).ok_or(Refusal::DuplicateId)?;
         self.last_serial += 1;
@@ -243,6 +247,7 @@ impl WatchHub {
         if spec.start_revision > current {
             slot.future_starts.insert((spec.start_revision, serial));
         }
+
         let from = if spec.start_revision == 0 { current + 1 } else { spec.start_revision };
         // A start revision between the hub's revision and the current one counts as lagging. Otherwise it could receive
         // headers with a revision below its start revision.
@@ -254,17 +259,27 @@ impl WatchHub {
             self.catch_up_streams.insert(stream);
             State::Lagging { next: from }
         };
-        let (options, start_revision, range) = (spec.options(), spec.start_revision, Box::new(range));
-        let watcher =
-            Watcher { stream, id, state, is_idle: true, options, start_revision, known_revision: 0, range };
+
+        let watcher = Watcher {
+            stream,
+            id,
+            state,
+            is_idle: true,
+            options: spec.options(),
+            start_revision: spec.start_revision,
+            known_revision: 0,
+            range: Box::new(range),
+        };
         self.watchers.insert(serial, watcher);
         Ok(id)
     }
 
     /// Removes a watcher on request of the client. Ignores unknown IDs.
     pub fn cancel(&mut self, stream: StreamId, id: WatchId) {
-        let serial = self.streams.get(&stream).and_then(|slot| slot.watchers.get(&id)).copied();
-        if serial.is_some_and(|serial| self.remove(serial).is_some()) {
+        let Some(serial) = self.streams.get(&stream).and_then(|slot| slot.watchers.get(&id)).copied() else {
+            return;
+        };
+        if self.remove(serial).is_some() {
             let revision = self.header(stream);
             self.push(stream, id, revision, Kind::Canceled);
         }
@@ -282,6 +297,7 @@ impl WatchHub {
         if canceled.is_empty() {
             return;
         }
+
         if let Some(slot) = self.streams.get_mut(&stream) {
             slot.drop_events(|id| canceled.contains_key(&id));
         }
@@ -305,7 +321,7 @@ impl WatchHub {
             _ if error.is_damage() => format!("{error}; {}", crate::DAMAGE_REMEDY).into(),
             _ => return Err(error),
         };
-        store.note(&error);
+        store.record_damage(&error);
         if let Some(watcher) = self.remove(serial) {
             self.push(watcher.stream, watcher.id, 0, Kind::Revoked(reason));
         }
@@ -323,6 +339,7 @@ impl WatchHub {
         }
         debug_assert!(!self.streams.is_empty() || self.watchers.is_empty(), "a watcher has leaked");
         debug_assert!(!self.streams.is_empty() || self.borrowed_bytes == 0, "borrowed bytes have leaked");
+
         self.catch_up_streams.remove(stream);
         self.progress_requests.remove(&stream);
         self.drop_unused_window();
@@ -362,7 +379,8 @@ impl WatchHub {
     /// ignored; a gap is handled like [`WatchHub::report_missed`]. `reader` is used to look up previous records.
     ///
     /// # Errors
-    /// These lookups fail for another reason than damage, which cancels the watcher. The hub must then not be used.
+    /// Returns an error if such a lookup fails for another reason than damage. The hub must then not be used. Damage only
+    /// cancels the watcher.
     pub fn notify(&mut self, batch: &Arc<EventBatch>, reader: &KvReader) -> Result<(), Error> {
         if batch.revision <= self.revision {
             return Ok(());
@@ -374,6 +392,7 @@ impl WatchHub {
         if batch.deletes_memory_bytes(|_| true) > self.events_bytes_max() {
             return self.notify_of_watched(batch, reader);
         }
+
         self.revision = batch.revision;
         let mut hits = std::mem::take(&mut self.hits);
         assert!(hits.is_empty(), "hits of an earlier batch would select the wrong events");
@@ -384,6 +403,7 @@ impl WatchHub {
             }
             pos += 1;
         });
+
         if !hits.is_empty() {
             debug_assert_eq!(pos, batch.events().len(), "the keys and the events of a batch differ");
             let mut shared = SharedEvents::new(batch.events(), reader, self.free_list_bytes());
@@ -391,6 +411,7 @@ impl WatchHub {
             let long = shared.lists().filter(|list| list.memory_bytes() > LONG_LIST_BYTES);
             self.long_lists.extend(long.map(|list| (Arc::downgrade(list), list.memory_bytes())));
         }
+
         if hits.capacity() <= HITS_KEPT_MAX {
             hits.clear();
             self.hits = hits;
@@ -399,8 +420,8 @@ impl WatchHub {
         Ok(())
     }
 
-    /// Cancels the watchers of too many keys of a huge delete, and creates only the events of the others. If those are too
-    /// many as well, each watcher reads its own from the store.
+    /// Distributes a huge delete. Cancels the watchers that match too many of its keys, and creates only the events
+    /// that the remaining watchers need. If those are still too many, each watcher reads its own events from the store.
     #[cold]
     fn notify_of_watched(&mut self, batch: &EventBatch, reader: &KvReader) -> Result<(), Error> {
         let bytes_max = self.events_bytes_max();
@@ -436,8 +457,8 @@ impl WatchHub {
         Some(self.watchers.get(&found?)?.stream)
     }
 
-    /// Returns the limit on the previous records that synced watchers get for a revision. With more, they lag, and reserve
-    /// the memory first. So streams that are not read cannot collect long lists.
+    /// Returns the limit on the previous records that synced watchers get for a revision. Watchers that need more start to
+    /// lag, and reserve the memory first. A stream whose client does not read can therefore not collect long lists.
     fn free_list_bytes(&mut self) -> usize {
         self.long_lists.retain(|(list, _)| list.strong_count() > 0);
         let unread_bytes = self.long_lists.iter().map(|(_, bytes)| bytes).sum();
@@ -503,6 +524,7 @@ impl WatchHub {
         let Some(stream) = self.streams.get_mut(&watcher.stream) else { return Ok(()) };
         debug_assert!(watcher.start_revision <= revision, "an event precedes the start revision");
         debug_assert!(watcher.known_revision < revision, "the client has already passed {revision}");
+
         let max = || {
             let may_borrow = self.borrowed_bytes < self.outboxes_bytes / 2;
             self.burst_max.filter(|_| may_borrow).unwrap_or(self.outbox_max)
@@ -523,6 +545,7 @@ impl WatchHub {
             }
             Err(error) => return self.cancel_unreadable(serial, error, &reader.shared),
         };
+
         watcher.is_idle = false;
         watcher.known_revision = revision;
         if stream.push_events(watcher.id, revision, events, watcher.options.fragment) {
@@ -600,7 +623,7 @@ impl WatchHub {
         } else if slot.lagging.is_empty() && !slot.is_full(self.outbox_max) {
             slot.requested_progress = None;
             slot.answered_revision = revision;
-            self.push(stream, -1, revision, Kind::Progress);
+            self.push(stream, NO_WATCH_ID, revision, Kind::Progress);
         }
     }
 
@@ -611,11 +634,10 @@ impl WatchHub {
         let Some(slot) = self.streams.get_mut(&stream) else { return };
         for (id, serial) in slot.watchers.clone() {
             let Some(watcher) = self.watchers.get_mut(&serial) else { continue };
-            if watcher.options.progress_notify
+            let is_due = watcher.options.progress_notify
                 && watcher.is_idle
-                && slot.admits_progress(watcher, revision, self.outbox_max)
-                && slot.push(id, revision, Kind::Progress)
-            {
+                && slot.admits_progress(watcher, revision, self.outbox_max);
+            if is_due && slot.push(id, revision, Kind::Progress) {
                 self.ready.push(stream);
             }
             watcher.is_idle = true;

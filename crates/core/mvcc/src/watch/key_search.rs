@@ -20,15 +20,16 @@ impl KeySearch {
     pub fn positions(&mut self, events: &[Event], range: &KeyRange) -> &[usize] {
         let key_at = |pos: &usize| &events[*pos].key;
         if self.scanned.is_none() {
-            return self
-                .scanned
-                .insert((0..events.len()).filter(|pos| range.contains(key_at(pos))).collect());
+            let matches = (0..events.len()).filter(|pos| range.contains(key_at(pos))).collect();
+            return self.scanned.insert(matches);
         }
+
         let sorted = self.sorted.get_or_insert_with(|| {
             let mut positions: Vec<usize> = (0..events.len()).collect();
             positions.sort_by_key(key_at);
             positions
         });
+
         let (start, _) = range.as_request();
         let rest = &sorted[sorted.partition_point(|pos| key_at(pos) < start)..];
         let is_in_range = |pos: &usize| range.contains(key_at(pos));

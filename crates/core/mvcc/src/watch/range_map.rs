@@ -169,7 +169,8 @@ fn remove(link: &mut Link, start: &Bytes, end: &End, watcher: Serial) {
         Ordering::Equal => {
             node.watchers.remove(&watcher);
             if node.watchers.is_empty() {
-                let (left, right) = (node.left.take(), node.right.take());
+                let left = node.left.take();
+                let right = node.right.take();
                 *link = merge(left, right);
                 return;
             }

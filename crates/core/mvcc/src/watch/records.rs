@@ -1,4 +1,4 @@
-//! Reads the stored changes in the order of their revisions, and goes on after a damaged value.
+//! Reads the stored changes in the order of their revisions, and continues after a damaged value.
 
 use std::ops::{ControlFlow, Range};
 
@@ -48,7 +48,7 @@ impl Record {
     }
 }
 
-/// Passes the records of `revisions` to `each`, until it breaks. Returns the value with which it did.
+/// Passes the records of `revisions` to `each` until it breaks. Returns the value of that break.
 pub(super) fn visit<B>(
     view: &View,
     revisions: Range<Revision>,
@@ -83,7 +83,8 @@ pub(super) fn visit<B>(
     Ok(None)
 }
 
-/// Returns the first record of a range. The checksum of its node vouches for all of it but the client's value.
+/// Returns the first record of a range without checking its value. The checksum of its node covers all of the record
+/// except the client's value.
 #[cold]
 fn first_unchecked(view: &View, from: &[u8], to: &[u8]) -> Result<Option<(Bytes, Bytes)>, Error> {
     let mut first = None;

@@ -21,6 +21,8 @@ const REFERENCED_RECORD_BYTES: usize = 16;
 /// Limit on the total size of the responses that share one [`WatchOutput`]. The last watcher that is added may exceed
 /// it. Bounds the amount that [`WatchHub::poll`](super::WatchHub::poll) returns.
 const SHARED_BYTES_MAX: usize = 16 * 1024;
+/// Number of further watchers for which an output reserves space when it is first shared.
+const OTHERS_RESERVED: usize = 15;
 
 /// One response of a watch stream, or several that differ only in the watch ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -137,6 +139,7 @@ pub fn encode(events: &[Event]) -> Vec<Bytes> {
             + copied(e.record.len())
             + e.prev_kv.as_ref().map_or(0, |prev| copied(prev.len()))
     };
+
     let mut out = BytesMut::with_capacity(events.iter().map(capacity).sum());
     let mut chunks = Vec::new();
     for event in events {
@@ -189,7 +192,7 @@ impl WatchOutput {
         if shares {
             if self.others.is_empty() {
                 // If two watchers share an output, there are usually more.
-                self.others.reserve(15);
+                self.others.reserve(OTHERS_RESERVED);
             }
             self.others.push(watch_id);
         }
@@ -234,8 +237,8 @@ impl Refusal {
     }
 }
 
-/// Merges queued responses with events for one watcher, which saves its client much work. A few stay apart, so that a
-/// client that keeps up gets each revision in its own response, as from etcd.
+/// Merges queued responses with events for one watcher, which saves its client much work. Short queues are not merged, so
+/// that a client that keeps up gets each revision in its own response, as from etcd.
 pub fn merge(mut outputs: Vec<WatchOutput>) -> Vec<WatchOutput> {
     const RESPONSES_MIN: usize = 6;
     const BYTES_MAX: usize = 256 << 10;
@@ -243,13 +246,17 @@ pub fn merge(mut outputs: Vec<WatchOutput>) -> Vec<WatchOutput> {
         return outputs;
     }
     group_by_watcher(&mut outputs);
-    let (mut merged, mut rest) = (Vec::new(), outputs.into_iter());
+
+    let mut merged = Vec::new();
+    let mut rest = outputs.into_iter();
     while let Some(first) = rest.as_slice().first() {
-        let (mut lists, mut bytes) = (Vec::new(), 0);
+        let mut lists = Vec::new();
+        let mut bytes = 0;
         for output in rest.as_slice() {
             let Kind::Events { events, .. } = &output.kind else { break };
             bytes += events.encoded_len();
-            if bytes > BYTES_MAX || (output.watch_id, &output.others) != (first.watch_id, &first.others) {
+            let has_same_watchers = output.watch_id == first.watch_id && output.others == first.others;
+            if bytes > BYTES_MAX || !has_same_watchers {
                 break;
             }
             lists.push(events);
@@ -260,6 +267,7 @@ pub fn merge(mut outputs: Vec<WatchOutput>) -> Vec<WatchOutput> {
             continue;
         }
 
+        // The last of the merged responses, which has the newest header, carries all events.
         let all = EventList::new(lists.iter().flat_map(|list| list.iter().cloned()).collect());
         merged.extend(rest.nth(count - 1));
         if let Some(WatchOutput { kind: Kind::Events { events, .. }, .. }) = merged.last_mut() {

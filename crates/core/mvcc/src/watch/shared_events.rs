@@ -1,4 +1,4 @@
-//! The lists that watchers receive of the same events. Watchers that want the same ones share a copy.
+//! The event lists that watchers receive for one revision. Watchers that want the same events share a list.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,8 +34,16 @@ pub(super) struct SharedEvents<'a> {
 
 impl<'a> SharedEvents<'a> {
     pub fn new(events: &'a [Event], reader: &'a KvReader, bytes_max: usize) -> SharedEvents<'a> {
-        let (whole, parts, previous) = Default::default();
-        SharedEvents { events, reader, whole, parts, last_part: None, previous, bytes_max, parts_bytes: 0 }
+        SharedEvents {
+            events,
+            reader,
+            whole: [None, None],
+            parts: BTreeMap::new(),
+            last_part: None,
+            previous: BTreeMap::new(),
+            bytes_max,
+            parts_bytes: 0,
+        }
     }
 
     /// Returns the events for a watcher, of which `positions` are in its range, or `None` if it wants none of them.

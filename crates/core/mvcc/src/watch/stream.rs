@@ -22,7 +22,7 @@ impl Default for OutboxMax {
     }
 }
 
-/// What the events of one revision take of an outbox.
+/// The space that the events of one revision take in an outbox.
 #[derive(Clone, Copy, Debug, Default)]
 struct RevisionLoad {
     revision: i64,
@@ -38,7 +38,7 @@ pub(super) struct Stream {
     /// Number and approximate size of the responses in the outbox.
     responses: usize,
     outbox_bytes: usize,
-    /// What the outbox takes beyond its share.
+    /// Bytes by which the outbox exceeds its share.
     pub borrowed_bytes: usize,
     /// The newest revision that synced watchers have received.
     newest: RevisionLoad,
@@ -99,7 +99,7 @@ impl Stream {
         has_space
     }
 
-    /// Returns whether `watcher` may be told that it has all events up to the hub's `revision`.
+    /// Returns whether `watcher` may get a progress notification for the hub's `revision`.
     pub fn admits_progress(&self, watcher: &Watcher, revision: i64, max: OutboxMax) -> bool {
         let has_all_events = matches!(watcher.state, State::Synced { .. });
         let has_started = watcher.start_revision <= revision;
@@ -165,7 +165,9 @@ impl Stream {
             output.watch_id = output.others.remove(0);
             true
         });
-        (self.newest, self.oversized) = Default::default();
+
+        self.newest = RevisionLoad::default();
+        self.oversized = RevisionLoad::default();
         self.responses = self.outbox.iter().map(WatchOutput::response_count).sum();
         self.outbox_bytes = self.outbox.iter().map(WatchOutput::cost_bytes).sum();
     }

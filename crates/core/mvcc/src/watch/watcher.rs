@@ -67,7 +67,7 @@ pub(super) struct Watcher {
     pub is_idle: bool,
     pub options: WatchOptions,
     pub start_revision: i64,
-    /// The client has been told of this revision at least.
+    /// The client knows that it has all events up to at least this revision.
     pub known_revision: i64,
     pub range: Box<KeyRange>,
 }

@@ -108,7 +108,7 @@ impl Reading<'_> {
         let event = record.event()?;
         self.records_bytes += record.len();
         if let Some(error) = record.damage {
-            self.view.shared.note(&error);
+            self.view.shared.record_damage(&error);
             self.damaged.push((event, error));
             return Ok(());
         }
@@ -155,7 +155,7 @@ impl Window {
         Ok(())
     }
 
-    /// Returns the memory of the response for a watcher at most, and the part of it that previous records take.
+    /// Returns an upper bound for the memory of a watcher's response, and the part of it that previous records take.
     pub fn bytes_for(&mut self, watcher: &Watcher) -> (usize, usize) {
         let positions = self.search.positions(&self.events, &watcher.range);
         let wanted = || positions.iter().copied().filter(|pos| watcher.wants(&self.events[*pos]));
@@ -182,6 +182,7 @@ impl Window {
         if positions.len() == self.events.len() && next == self.first && watcher.wants_all() {
             return self.all(prev_kv, view, copied).map(Some);
         }
+
         *copied += positions.len();
         let is_wanted = |pos: &usize| {
             let event = &self.events[*pos];
