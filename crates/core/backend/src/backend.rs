@@ -40,13 +40,13 @@ impl Backend {
         let active = Arc::new(WriteBuffer::default());
         let view = View { committed: db.snapshot(), sealed: None, active: active.clone() };
         let defragmentation = db.defragment_request();
-        let (size, charged_size) = (view.committed.size().into(), view.committed.size().into());
+        let size = view.committed.size();
         Ok(Backend {
             active,
             current: Arc::new(CurrentView {
                 view: RwLock::new(Arc::new(view)),
-                size,
-                charged_size,
+                size: size.into(),
+                charged_size: size.into(),
                 readers: Mutex::new(db.readers()),
                 revocable: Registry::default(),
             }),
@@ -136,6 +136,7 @@ impl Backend {
         if current.sealed.is_some() {
             return false;
         }
+
         let active = Arc::new(WriteBuffer::default());
         let sealed = Some(std::mem::replace(&mut self.active, active.clone()));
         *current = Arc::new(View { committed: current.committed.clone(), sealed, active });
@@ -178,6 +179,7 @@ impl Backend {
         self.current.size.store(other.size(), Release);
         self.current.charged_size.store(other.charged_size(), Release);
         *self.current.readers.lock() = other.current.readers.lock().clone();
+
         self.active = view.active.clone();
         *self.current.view.write() = view;
         self.current.revocable.revoke_all();
@@ -272,7 +274,7 @@ impl Committer {
         self.commit_up_to(u64::MAX, &mut |_| {})
     }
 
-    /// Like [`Committer::commit_sealed`], but leaves a write buffer alone that is beyond `position`, and calls
+    /// Like [`Committer::commit_sealed`], but does not commit a write buffer whose position is beyond `position`. Calls
     /// `phase_done` after each phase.
     ///
     /// # Errors
@@ -286,7 +288,9 @@ impl Committer {
             .sealed
             .clone()
             .filter(|buffer| buffer.position.load(Acquire) <= position);
-        // Two threads commit, and the one that reports first must not hide damage behind `Poisoned`.
+
+        // Two threads commit. The first error is kept, so that `Poisoned` cannot hide damage if the other thread reports
+        // its error first.
         let first_cause = |error| match error {
             Error::Disk { .. } => error,
             _ => self.first_error.get_or_init(|| error).clone(),
@@ -298,6 +302,7 @@ impl Committer {
                 None => return Ok(false),
             },
         };
+
         self.publish(committed, sealed.as_ref());
         Ok(true)
     }
@@ -313,6 +318,7 @@ impl Committer {
         let lent_bytes = committed.lent * u64::from(committed.meta.page_size);
         self.current.size.store(committed.size(), Release);
         self.current.charged_size.store(committed.size() - lent_bytes, Release);
+
         let mut current = self.current.view.write();
         let is_done = |buffer: &Arc<WriteBuffer>| done.is_some_and(|done| Arc::ptr_eq(done, buffer));
         let sealed = current.sealed.clone().filter(|buffer| !is_done(buffer));

@@ -69,13 +69,12 @@ impl Error {
         Error::Damaged { page, what }
     }
 
-    /// Converts the error of a read. Only that of a bad sector is damage.
+    /// Converts the error of a read. Only a bad sector counts as damage.
     pub(crate) fn unreadable(page: u64, doing: &'static str, error: io::Error) -> Error {
-        match disk::is_bad_sector(&error) {
-            true => {
-                Error::damaged(page, "the disk cannot read it (input/output error), so check the disk too")
-            }
-            false => Error::disk(doing)(error),
+        if disk::is_bad_sector(&error) {
+            Error::damaged(page, "the disk cannot read it (input/output error), so check the disk too")
+        } else {
+            Error::disk(doing)(error)
         }
     }
 

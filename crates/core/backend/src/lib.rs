@@ -4,8 +4,8 @@
 //! [`Backend`] is the only writer. [`Committer`] writes the buffered changes to the file, usually on a thread of its
 //! own. [`Reader`] and [`ReadTx`] can be used by any thread.
 //!
-//! The crate reads no clock, starts no threads and decodes no record but for its checksum. It never overwrites pages that a
-//! reader can access, and treats the content of the file as untrusted.
+//! The crate reads no clock, starts no threads and decodes records only for their checksums. It never overwrites
+//! pages that a reader can access, and treats the content of the file as untrusted.
 //!
 //! Tests: `BALSA_LONG=1` runs more cases. `tests/go.rs` exchanges files with Go etcd. `cargo fuzz run bolt_page` in
 //! `fuzz/` tests damaged files.

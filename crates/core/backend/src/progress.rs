@@ -1,4 +1,5 @@
 //! Progress of passes over a whole file, for the progress bars of tools.
+
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// A [`ScanCounter`] adds to the total after this many bytes, because several threads can scan at the same time.

@@ -115,14 +115,15 @@ pub mod cluster {
     pub const DOWNGRADE: &[u8] = b"downgrade";
 }
 
-/// Returns where a record of the bucket `key` has the value of its client: field 5 of a `KeyValue`. Only the bytes before
-/// it decide. The checksums in existing files depend on this function.
+/// Returns the position of the client's value in a record of the bucket `key`: field 5 of a `KeyValue`. The result depends
+/// only on the bytes before that value. The checksums in existing files depend on this function.
 pub fn client_value(record: &[u8]) -> Option<std::ops::Range<usize>> {
     const KEY: u8 = 1 << 3 | 2;
     const CREATE_REVISION: u8 = 2 << 3;
     const MOD_REVISION: u8 = 3 << 3;
     const VERSION: u8 = 4 << 3;
     const VALUE: u8 = 5 << 3 | 2;
+
     let mut rest = record;
     loop {
         let tag = *rest.split_off_first()?;

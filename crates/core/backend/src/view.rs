@@ -13,7 +13,9 @@ use bytes::Bytes;
 use disk::Disk;
 use parking_lot::{Mutex, RwLock};
 
-use crate::bolt::{self, Pages, Readers, Scanned, Snapshot, SnapshotSource, Stored, ValueLocation};
+use crate::bolt::{
+    self, Checks, Direction, Pages, Readers, Scanned, Snapshot, SnapshotSource, Stored, ValueLocation,
+};
 use crate::error::Error;
 use crate::revocable::Registry;
 use crate::schema::Bucket;
@@ -53,7 +55,7 @@ impl Reader {
     /// # Errors
     /// Returns [`Error::Locked`], [`Error::NotBolt`], [`Error::Damaged`] or [`Error::Disk`].
     pub fn open(disk: &dyn Disk, path: &Path) -> Result<Reader, Error> {
-        Ok(Reader::from_file(bolt::open_read_only(disk, path, false)?))
+        Ok(Reader::from_file(bolt::open_read_only(disk, path, Checks::Structure)?))
     }
 
     /// Like [`Reader::open`], but also checks the order of all keys. Cheaper than a separate [`ReadTx::check`], which
@@ -62,16 +64,16 @@ impl Reader {
     /// # Errors
     /// See [`Reader::open`].
     pub fn open_checked(disk: &dyn Disk, path: &Path) -> Result<Reader, Error> {
-        Ok(Reader::from_file(bolt::open_read_only(disk, path, true)?))
+        Ok(Reader::from_file(bolt::open_read_only(disk, path, Checks::Thorough)?))
     }
 
     fn from_file(committed: Arc<Snapshot>) -> Reader {
-        let (size, charged_size) = (committed.size().into(), committed.size().into());
+        let size = committed.size();
         let view = Arc::new(View { committed, sealed: None, active: Arc::default() });
         let current = CurrentView {
             view: RwLock::new(view),
-            size,
-            charged_size,
+            size: size.into(),
+            charged_size: size.into(),
             readers: Mutex::default(),
             revocable: Registry::default(),
         };
@@ -177,12 +179,12 @@ impl ReadTx {
     /// Returns the records with `from <= key < to` in ascending order. If `to` is `None`, the range extends to the end
     /// of the bucket. The iterator ends after an error.
     pub fn range(&self, bucket: Bucket, from: &[u8], to: Option<&[u8]>) -> Range {
-        Range::new(&self.view, bucket, (from, to), false)
+        Range::new(&self.view, bucket, (from, to), Direction::Ascending)
     }
 
     /// Like [`ReadTx::range`], in descending order.
     pub fn range_rev(&self, bucket: Bucket, from: &[u8], to: Option<&[u8]>) -> Range {
-        Range::new(&self.view, bucket, (from, to), true)
+        Range::new(&self.view, bucket, (from, to), Direction::Descending)
     }
 
     /// Returns keys that divide the committed part of a bucket into at most `parts` parts of similar size.
@@ -221,7 +223,7 @@ impl ReadTx {
         to: Option<&[u8]>,
         mut each: impl FnMut(Scanned<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
-        let mut pending = Pending::new(&self.view, bucket, (from, to), false);
+        let mut pending = Pending::new(&self.view, bucket, (from, to), Direction::Ascending);
         self.view.committed.scan(bucket, (from, to), |scanned| {
             let Ok((key, _)) = scanned else { return each(scanned) };
             pending.visit_below(Some(key), &mut each)?;
@@ -299,9 +301,10 @@ impl ReadTx {
     /// Returns [`Error::Damaged`].
     pub fn check_buckets(&self) -> Result<(), Error> {
         self.view.committed.check_buckets()?;
-        let mut small = Bucket::ALL.into_iter().filter(|bucket| *bucket != Bucket::Key);
-        small
-            .try_for_each(|bucket| self.view.committed.scan(bucket, (&[], None), |scanned| scanned.map(drop)))
+        for bucket in Bucket::ALL.into_iter().filter(|bucket| *bucket != Bucket::Key) {
+            self.view.committed.scan(bucket, (&[], None), |scanned| scanned.map(drop))?;
+        }
+        Ok(())
     }
 
     /// Checks the committed file, see [`crate::Backend::check`].
@@ -379,24 +382,26 @@ impl<'a> Lookup<'a> {
         keys: &[K],
         mut each: impl FnMut(usize, Option<ValueRef<'a>>),
     ) -> Result<(), Error> {
-        let (bucket, pages) = (self.bucket, &self.snapshot.pages);
+        let bucket = self.bucket;
+        let pages = &self.snapshot.pages;
         let first_index_at_or_above = |lowest: &Bytes| keys.partition_point(|key| key.as_ref() < &lowest[..]);
         let buffers: Vec<_> =
             self.buffers.iter().map(|(buffer, lowest)| (*buffer, first_index_at_or_above(lowest))).collect();
+
         self.committed.find_all(keys, |index, value| {
-            let in_buffer = |(buffer, first_index): &(&WriteBuffer, usize)| match *first_index <= index {
-                true => buffer.get(bucket, keys[index].as_ref()),
-                false => None,
+            let in_buffer = |(buffer, first_index): &(&WriteBuffer, usize)| {
+                if *first_index <= index { buffer.get(bucket, keys[index].as_ref()) } else { None }
             };
             // Newer changes hide older ones.
             let stored = match buffers.iter().find_map(in_buffer) {
                 Some(found) => found.map(ValueRef::Pending),
-                // Damage on the unchecked way to a revision can hide it. A get checks that way.
+                // Damage on the unchecked path to a revision can hide its record. A get checks that path.
                 None if value.is_none() => {
                     self.snapshot.get(bucket, keys[index].as_ref())?.map(ValueRef::Pending)
                 }
                 None => value.map(|stored| ValueRef::Committed(Committed { stored, pages })),
             };
+
             if self.checks_values
                 && let Some(ValueRef::Committed(committed)) = &stored
             {
@@ -414,7 +419,7 @@ struct Pending {
     bucket: Bucket,
     /// Range that is not copied yet, or `None` at the end.
     remaining_range: Option<(Bytes, Option<Bytes>)>,
-    descending: bool,
+    direction: Direction,
     batch: VecDeque<Change>,
 }
 
@@ -423,10 +428,10 @@ impl Pending {
         view: &Arc<View>,
         bucket: Bucket,
         (from, to): (&[u8], Option<&[u8]>),
-        descending: bool,
+        direction: Direction,
     ) -> Pending {
         let remaining_range = Some((Bytes::copy_from_slice(from), to.map(Bytes::copy_from_slice)));
-        Pending { view: view.clone(), bucket, remaining_range, descending, batch: VecDeque::new() }
+        Pending { view: view.clone(), bucket, remaining_range, direction, batch: VecDeque::new() }
     }
 
     /// Calls `each` with the records below `to` and removes them.
@@ -457,16 +462,21 @@ impl Pending {
     fn refill(&mut self) {
         let Some((from, to)) = self.remaining_range.take() else { return };
         let take = |buffer: &Arc<WriteBuffer>| {
-            buffer.range(self.bucket, (&from, to.as_deref()), self.descending, PENDING_MAX)
+            buffer.range(self.bucket, (&from, to.as_deref()), self.direction, PENDING_MAX)
         };
         let newer = take(&self.view.active);
         let older = self.view.sealed.as_ref().map_or_else(Vec::new, take);
-        let is_before = |a: &Bytes, b: &Bytes| if self.descending { a > b } else { a < b };
+        let is_before = |a: &Bytes, b: &Bytes| match self.direction {
+            Direction::Ascending => a < b,
+            Direction::Descending => a > b,
+        };
+
         // A full batch may be followed by more changes in its buffer, so the merge is only complete up to the last key
         // of that batch.
         let ends = [&newer, &older].into_iter().filter(|changes| changes.len() >= PENDING_MAX);
         let ends = ends.filter_map(|changes| Some(changes.last()?.0.clone()));
         let end = ends.reduce(|a, b| if is_before(&b, &a) { b } else { a });
+
         let mut older = older.into_iter().peekable();
         for change in newer {
             while let Some(first) = older.next_if(|o| is_before(&o.0, &change.0)) {
@@ -477,14 +487,15 @@ impl Pending {
             self.batch.push_back(change);
         }
         self.batch.extend(older);
+
         if let Some(end) = end {
             while self.batch.back().is_some_and(|last| is_before(&end, &last.0)) {
                 self.batch.pop_back();
             }
-            self.remaining_range = Some(match self.descending {
-                true => (from, Some(end)),
+            self.remaining_range = Some(match self.direction {
                 // The smallest key after `end`.
-                false => ([&end[..], &[0]].concat().into(), to),
+                Direction::Ascending => ([&end[..], &[0]].concat().into(), to),
+                Direction::Descending => (from, Some(end)),
             });
         }
     }
@@ -498,26 +509,32 @@ pub struct Range {
 }
 
 impl Range {
-    fn new(view: &Arc<View>, bucket: Bucket, (from, to): (&[u8], Option<&[u8]>), descending: bool) -> Range {
-        let committed = match descending {
-            true => view.committed.range_rev(bucket, from, to),
-            false => view.committed.range(bucket, from, to),
+    fn new(
+        view: &Arc<View>,
+        bucket: Bucket,
+        (from, to): (&[u8], Option<&[u8]>),
+        direction: Direction,
+    ) -> Range {
+        let committed = match direction {
+            Direction::Ascending => view.committed.range(bucket, from, to),
+            Direction::Descending => view.committed.range_rev(bucket, from, to),
         };
-        let pending = Pending::new(view, bucket, (from, to), descending);
+        let pending = Pending::new(view, bucket, (from, to), direction);
         Range { pending, committed: committed.peekable(), failed: false }
     }
 
     /// Returns where the next record is: `Less` for the write buffers, `Greater` for the file, `Equal` if both have the
     /// same key.
     fn order(&mut self) -> Option<Ordering> {
-        let descending = self.pending.descending;
+        let direction = self.pending.direction;
         match (self.pending.peek(), self.committed.peek()) {
             (None, None) => None,
             (Some(_), None) => Some(Ordering::Less),
             (_, Some(Err(_))) | (None, Some(_)) => Some(Ordering::Greater),
-            (Some((new, _)), Some(Ok((old, _)))) => {
-                Some(if descending { old.cmp(new) } else { new.cmp(old) })
-            }
+            (Some((new, _)), Some(Ok((old, _)))) => Some(match direction {
+                Direction::Ascending => new.cmp(old),
+                Direction::Descending => old.cmp(new),
+            }),
         }
     }
 }

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 use parking_lot::RwLock;
 
+use crate::bolt::Direction;
 use crate::pruning::Pruning;
 use crate::schema::Bucket;
 
@@ -114,7 +115,8 @@ impl Put {
     fn count_below(&self, to: &[u8]) -> usize {
         match self {
             Put::Many(many) if many.first[..] < *to && *to <= many.last[..] => {
-                let (mut low, mut high) = (0, many.records.count());
+                let mut low = 0;
+                let mut high = many.records.count();
                 while low < high {
                     let middle = low.midpoint(high);
                     if many.records.key(middle)[..] < *to { low = middle + 1 } else { high = middle }
@@ -148,6 +150,7 @@ impl Revisions {
             self.puts.push(Put::One((key, value)));
             return;
         }
+
         let at = self.puts.partition_point(|put| *put.last() < key);
         match &mut self.puts[at] {
             Put::One((own, old)) if *own == key => *old = value,
@@ -165,16 +168,21 @@ impl Revisions {
     }
 
     fn put_many(&mut self, records: Arc<dyn Records>) {
-        let Some(last) = records.count().checked_sub(1) else { return };
-        let (first, last) = (records.key(0), records.key(last));
+        let Some(last_nth) = records.count().checked_sub(1) else { return };
+        let first = records.key(0);
+        let last = records.key(last_nth);
         debug_assert!(first <= last, "the keys of a batch are not in ascending order");
         // Lookups search by `key`, but a commit writes what `record` returns.
         debug_assert_eq!(records.record(0).0, first);
+
         let is_ascending = self.puts.last().is_none_or(|put| *put.last() < first);
         if is_ascending && self.deletes.range::<Bytes, _>(&first..=&last).next().is_none() {
             self.puts.push(Put::Many(Box::new(PutBatch { first, last, records })));
         } else {
-            (0..records.count()).map(|nth| records.record(nth)).for_each(|(key, value)| self.put(key, value));
+            for nth in 0..records.count() {
+                let (key, value) = records.record(nth);
+                self.put(key, value);
+            }
         }
     }
 
@@ -275,7 +283,7 @@ impl WriteBuffer {
         &self,
         bucket: Bucket,
         (from, to): (&[u8], Option<&[u8]>),
-        descending: bool,
+        direction: Direction,
         max: usize,
     ) -> Vec<Change> {
         if to.is_some_and(|to| to <= from) {
@@ -283,14 +291,15 @@ impl WriteBuffer {
         }
         if bucket == Bucket::Key {
             // The lock is released before the records of a batch are created. Otherwise the writer would wait for that.
-            let refs = first(self.revisions.read().range(from, to), descending, max);
+            let refs = first(self.revisions.read().range(from, to), direction, max);
             let records = refs.into_iter().map(Record::from);
             return records.map(|(key, value)| (key, Some(value))).collect();
         }
+
         let upper = to.map_or(Bound::Unbounded, Bound::Excluded);
         let others = self.others.read();
         let range = others[bucket.slot()].range::<[u8], _>((Bound::Included(from), upper));
-        first(range.map(|(k, v)| (k.clone(), v.clone())), descending, max)
+        first(range.map(|(k, v)| (k.clone(), v.clone())), direction, max)
     }
 
     /// Returns the number of puts and deletes.
@@ -331,9 +340,12 @@ impl WriteBuffer {
             for put in &revisions.puts {
                 match put {
                     Put::One((key, value)) => visit(key, Some(value))?,
-                    Put::Many(many) => (0..many.records.count())
-                        .map(|nth| many.records.record(nth))
-                        .try_for_each(|(key, value)| visit(&key, Some(&value)))?,
+                    Put::Many(many) => {
+                        for nth in 0..many.records.count() {
+                            let (key, value) = many.records.record(nth);
+                            visit(&key, Some(&value))?;
+                        }
+                    }
                 }
             }
             return revisions.deletes.iter().try_for_each(|k| visit(k, None));
@@ -342,8 +354,12 @@ impl WriteBuffer {
     }
 }
 
-fn first<T>(all: impl DoubleEndedIterator<Item = T>, descending: bool, max: usize) -> Vec<T> {
-    if descending { all.rev().take(max).collect() } else { all.take(max).collect() }
+/// Returns the first `max` items in a direction.
+fn first<T>(all: impl DoubleEndedIterator<Item = T>, direction: Direction, max: usize) -> Vec<T> {
+    match direction {
+        Direction::Ascending => all.take(max).collect(),
+        Direction::Descending => all.rev().take(max).collect(),
+    }
 }
 
 #[cfg(test)]
@@ -416,9 +432,12 @@ mod tests {
                 for to in (0..110).map(Some).chain([None]) {
                     let to = to.map(|to| [to]);
                     let range = (&[n][..], to.as_ref().map(|to| &to[..]));
-                    for (descending, max) in [(false, 100), (true, 100), (false, 3), (true, 3)] {
-                        let read = |buffer: &WriteBuffer| buffer.range(Bucket::Key, range, descending, max);
-                        assert_eq!(read(&many), read(&single), "{case}: {range:?} {descending}");
+                    let directions = [Direction::Ascending, Direction::Descending];
+                    for (direction, max) in
+                        [100, 3].into_iter().flat_map(|max| directions.map(|one| (one, max)))
+                    {
+                        let read = |buffer: &WriteBuffer| buffer.range(Bucket::Key, range, direction, max);
+                        assert_eq!(read(&many), read(&single), "{case}: {range:?} {direction:?}");
                     }
                 }
             }

@@ -3,7 +3,7 @@
 use super::checksum::Cover;
 use super::coverage::Coverage;
 use super::meta::Meta;
-use super::page::{BUCKET, BUCKET_HEADER, DEPTH_MAX, Page, PageId, bucket_header};
+use super::page::{BUCKET, BUCKET_HEADER, DEPTH_MAX, META_PAGES, Page, PageId, bucket_header};
 use super::snapshot::{Pages, stored_freelist};
 use crate::error::Error;
 use crate::progress::ScanCounter;
@@ -39,7 +39,8 @@ impl PageSet {
         if page >= self.limit {
             return false;
         }
-        let (word, bit) = (&mut self.bits[page as usize / 64], 1 << (page % 64));
+        let word = &mut self.bits[page as usize / 64];
+        let bit = 1 << (page % 64);
         let is_new = *word & bit == 0;
         *word |= bit;
         is_new
@@ -55,19 +56,19 @@ impl PageSet {
     }
 }
 
-/// Returns the pages that are part of the tree, including a stored freelist. Leaves of records are left to those who
-/// read them, and all other nodes are compared with their checksums.
+/// Returns the pages that are part of the tree, including a stored freelist. Compares all nodes with their checksums,
+/// except the leaves with checksums of records, which are checked when they are read.
 ///
 /// # Errors
-/// Returns the first problem: a page that is referenced twice, outside of the file or invalid, or, with `order`, keys
-/// that are not in order.
+/// Returns the first problem: a page that is referenced twice, outside of the file or invalid, or, with `checks_order`,
+/// keys that are not in order.
 pub(super) fn used_pages(
     pages: &Pages,
     meta: &Meta,
-    order: bool,
+    checks_order: bool,
     coverage: &Coverage,
 ) -> Result<PageSet, Error> {
-    let mut walk = Walk::new(pages, meta, order, None);
+    let mut walk = Walk::new(pages, meta, checks_order, None);
     walk.all(meta.root)?;
     walk.freelist(meta)?;
     coverage.record(walk.uncovered_pages);
@@ -81,7 +82,7 @@ pub(crate) fn check(pages: &Pages, meta: &Meta, unused: u64) -> (Vec<Error>, u64
     let walked = walk.all(meta.root).and_then(|()| walk.freelist(meta));
     let mut findings = walk.findings.unwrap_or_default();
     findings.extend(walked.err());
-    if findings.is_empty() && walk.used.count() + unused + 2 != meta.hwm {
+    if findings.is_empty() && walk.used.count() + unused + META_PAGES != meta.hwm {
         findings.push(Error::damaged(meta.slot(), "pages are neither used nor free"));
     }
     (findings, walk.uncovered_pages)
@@ -97,8 +98,8 @@ struct Branch<'a> {
 struct Walk<'a> {
     pages: &'a Pages,
     used: PageSet,
-    /// Also check the order of keys.
-    order: bool,
+    /// Whether the order of keys is checked too.
+    checks_order: bool,
     /// Number of elements of inline buckets that may still be visited. In a malicious file, elements can share bytes,
     /// so that the number of nested buckets grows exponentially.
     inline_left: u64,
@@ -113,11 +114,11 @@ struct Walk<'a> {
 }
 
 impl<'a> Walk<'a> {
-    fn new(pages: &'a Pages, meta: &Meta, order: bool, findings: Option<Vec<Error>>) -> Walk<'a> {
+    fn new(pages: &'a Pages, meta: &Meta, checks_order: bool, findings: Option<Vec<Error>>) -> Walk<'a> {
         Walk {
             pages,
             used: PageSet::new(meta.hwm),
-            order,
+            checks_order,
             inline_left: meta.hwm * u64::from(meta.page_size) / 4,
             deferred: Vec::new(),
             visited: 0,
@@ -151,14 +152,17 @@ impl<'a> Walk<'a> {
     fn all(&mut self, root: PageId) -> Result<(), Error> {
         self.tree(root, 0, None, None)?;
         while !self.deferred.is_empty() {
-            let (branches, mut children) = (std::mem::take(&mut self.deferred), Vec::new());
+            let branches = std::mem::take(&mut self.deferred);
+            let mut children = Vec::new();
             for (parent, Branch { page, .. }) in (0_u32..).zip(&branches) {
                 let child = |index| Some((page.branch_element(index).ok()?.child, parent, index as u16));
                 children.extend((0..page.count).filter_map(child));
             }
             children.sort_unstable();
+
             for (id, parent, index) in children {
-                let (Branch { page, depth, upper }, index) = (&branches[parent as usize], usize::from(index));
+                let Branch { page, depth, upper } = &branches[parent as usize];
+                let index = usize::from(index);
                 let next = if index + 1 < page.count { page.key_at(index + 1).ok() } else { *upper };
                 self.tree(id, depth + 1, page.key_at(index).ok(), next)?;
             }
@@ -177,6 +181,7 @@ impl<'a> Walk<'a> {
         if depth > DEPTH_MAX {
             return Err(Error::damaged(id, "tree is too deep"));
         }
+
         let page = self.pages.raw(id).and_then(|(header, bytes)| {
             let page = Page::new(header, bytes)?;
             let count = 1 + u64::from(header.overflow);
@@ -189,10 +194,12 @@ impl<'a> Walk<'a> {
             }
             Ok(page)
         });
+
         if self.visited > RELEASE_PAGES_MIN.max(self.pages.hwm / RELEASES_MAX) {
             self.visited = 0;
             self.pages.advise_dont_need();
         }
+
         match page {
             Ok(page) => self.page(page, depth, lower, upper),
             Err(error) => self.report_error(error),
@@ -209,11 +216,12 @@ impl<'a> Walk<'a> {
         if !page.leaf {
             self.deferred.push(Branch { page, depth, upper });
         }
-        if self.order
+        if self.checks_order
             && let Err(error) = check_key_order(page, lower, upper)
         {
             self.report_error(error)?;
         }
+
         for index in 0..page.count {
             let walked = if page.leaf {
                 self.record(page, index, depth)
@@ -232,10 +240,12 @@ impl<'a> Walk<'a> {
         if element.flags & BUCKET == 0 {
             return Ok(());
         }
+
         let (root, _) = bucket_header(page.id, element.value)?;
         if root != 0 {
             return self.tree(root, depth + 1, None, None);
         }
+
         let image = Page::inline(page.id, &element.value[BUCKET_HEADER..])?;
         self.inline_left = self.inline_left.saturating_sub(image.count as u64);
         if depth > DEPTH_MAX || self.inline_left == 0 {

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! Only leaves of the bucket `key` have checksums of records. Their node's checksum leaves out the clients' values. A get
-//! thus checks only its record, and a damaged value leaves the keys and revisions of its leaf trustworthy.
+//! thus checks only its record, and a damaged value does not cast doubt on the keys and revisions of its leaf.
 
 use std::ops::Range;
 
@@ -31,13 +31,13 @@ const COVERED_BYTES_TYPICAL: usize = 128;
 /// Which checksums a node has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cover {
-    /// Another program has written it, it is inline or empty, or it had no room.
+    /// No checksums: another program has written the node, the node is inline or empty, or it had no room.
     None,
-    /// One for all its contents.
+    /// One checksum for all contents of the node.
     Node,
-    /// One for all but the clients' values, and one for each record.
+    /// One checksum for everything except the clients' values, and one for each record.
     Records,
-    /// No program writes such a gap.
+    /// The gap has a size that no program writes.
     Broken,
 }
 
@@ -133,13 +133,14 @@ impl<'a> Page<'a> {
         self.cover == Cover::None && self.count > 0 && !self.is_filled_by_one_record()
     }
 
-    /// Such a leaf never gets checksums, because they [may not add a page](Cover::fits).
+    /// Returns whether a single record leaves no room for checksums. Such a leaf never gets them, because they
+    /// [may not add a page](Cover::fits).
     fn is_filled_by_one_record(&self) -> bool {
         let lacks_room = |record: Range<usize>| record.end + Cover::Records.bytes(1) > self.bytes.len();
         self.leaf && self.count == 1 && self.extent(0).is_some_and(lacks_room)
     }
 
-    /// Returns whether a leaf looks like those outside of the bucket `key`, to which a damaged branch can lead.
+    /// Returns whether a leaf looks like one of another bucket than `key`. A damaged branch can lead to such a leaf.
     pub(super) fn may_be_foreign(&self) -> bool {
         self.cover == Cover::Node
     }
@@ -157,7 +158,7 @@ impl<'a> Page<'a> {
         Some(Stored { bytes: self.bytes.get(key.start..value.end)?, seal })
     }
 
-    /// Checks all but the clients' values.
+    /// Checks everything except the clients' values.
     pub(crate) fn check(&self) -> Result<(), Error> {
         let stored = u32_at(self.bytes, self.gap().start + TAG.len());
         match self.cover {
@@ -172,12 +173,14 @@ impl<'a> Page<'a> {
     pub(crate) fn check_with_values(&self) -> Result<(), Error> {
         self.check()?;
         if self.cover == Cover::Records {
-            (0..self.count).try_for_each(|index| self.leaf_element(index)?.stored.value().map(drop))?;
+            for index in 0..self.count {
+                self.leaf_element(index)?.stored.value()?;
+            }
         }
         Ok(())
     }
 
-    /// Returns false if only a damaged first element says that there are no checksums.
+    /// Returns whether a node without a gap really has no checksums. Returns false if a damaged first element hides them.
     fn has_plain_layout(&self) -> bool {
         let data = self.gap().start;
         match self.count {
@@ -189,7 +192,7 @@ impl<'a> Page<'a> {
         }
     }
 
-    /// Returns `None` if an element exceeds the node.
+    /// Computes the checksum of the node. Returns `None` if an element exceeds the node.
     fn checksum(&self) -> Option<u32> {
         let gap = self.gap();
         let head = crc32c(self.bytes.get(COVERED_FROM..gap.start + TAG.len())?);
@@ -213,7 +216,8 @@ impl<'a> Page<'a> {
     }
 }
 
-/// States what holds for each node that this crate has encoded and sealed, whatever its records contain.
+/// Panics unless a node that was just encoded and sealed has the expected checksums. The contents of its records
+/// cannot cause a panic.
 pub(super) fn assert_sealed(
     image: &[u8],
     cover: Cover,
@@ -239,24 +243,30 @@ pub(super) fn assert_sealed(
 }
 
 /// Fills the gap of a new node, if it has one. `carried` has the checksums of the records that come from another leaf.
-/// They are not computed again, so that damage never gets a fresh one.
+/// They are not computed again, so that a damaged record never gets a matching checksum.
 pub(super) fn seal(image: &mut [u8], carried: impl Iterator<Item = Option<u32>>) -> Result<(), Error> {
     fn parse(image: &[u8]) -> Result<Page<'_>, Error> {
         Page::new(Header::parse(image).ok_or(Error::BadSize)?, image)
     }
+
     let page = parse(image)?;
     if page.cover == Cover::None {
         return Ok(());
     }
+
     let gap = page.gap();
     let mut contents = Vec::with_capacity(gap.len());
     contents.extend_from_slice(TAG);
     contents.resize(NODE_BYTES, 0);
-    for (index, carried) in carried.enumerate().take_while(|_| page.cover == Cover::Records) {
-        let record = page.extent(index).and_then(|extent| page.bytes.get(extent)).ok_or(Error::BadSize)?;
-        contents.extend_from_slice(&carried.unwrap_or_else(|| crc32c(record)).to_le_bytes());
+    if page.cover == Cover::Records {
+        for (index, carried) in carried.enumerate() {
+            let record =
+                page.extent(index).and_then(|extent| page.bytes.get(extent)).ok_or(Error::BadSize)?;
+            contents.extend_from_slice(&carried.unwrap_or_else(|| crc32c(record)).to_le_bytes());
+        }
     }
     assert_eq!(contents.len(), gap.len(), "each record needs exactly one checksum");
+
     image[gap.clone()].copy_from_slice(&contents);
     let checksum = parse(image)?.checksum().ok_or(Error::BadSize)?;
     image[gap][TAG.len()..NODE_BYTES].copy_from_slice(&checksum.to_le_bytes());

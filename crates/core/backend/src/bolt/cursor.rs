@@ -11,6 +11,13 @@ use crate::error::Error;
 use crate::schema::Bucket;
 use crate::write_buffer::Record;
 
+/// The order in which a range returns its keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Direction {
+    Ascending,
+    Descending,
+}
+
 /// A branch on the path to the current leaf, with the index of the chosen child.
 struct Step {
     page: PageId,
@@ -33,7 +40,7 @@ pub struct Range {
     snapshot: Arc<Snapshot>,
     from: Bytes,
     to: Option<Bytes>,
-    descending: bool,
+    direction: Direction,
     steps: Vec<Step>,
     leaf: Option<Leaf>,
     state: State,
@@ -61,14 +68,14 @@ impl Range {
         bucket: Bucket,
         from: &[u8],
         to: Option<&[u8]>,
-        descending: bool,
+        direction: Direction,
     ) -> Range {
         let empty = to.is_some_and(|to| to <= from);
         Range {
             snapshot,
             from: Bytes::copy_from_slice(from),
             to: to.map(Bytes::copy_from_slice),
-            descending,
+            direction,
             steps: Vec::new(),
             leaf: None,
             state: if empty { State::Done } else { State::NotStarted(bucket) },
@@ -110,12 +117,14 @@ impl Range {
 
     fn start(&mut self, bucket: Bucket) -> Result<(), Error> {
         let snapshot = self.snapshot.clone();
-        let (from, to) = (self.from.clone(), self.to.clone());
-        let target = match (self.descending, &to) {
-            (false, _) => Target::Key(&from),
-            (true, None) => Target::Last,
-            (true, Some(to)) => Target::Key(to),
+        let from = self.from.clone();
+        let to = self.to.clone();
+        let target = match (self.direction, &to) {
+            (Direction::Ascending, _) => Target::Key(&from),
+            (Direction::Descending, None) => Target::Last,
+            (Direction::Descending, Some(to)) => Target::Key(to),
         };
+
         match snapshot.root(bucket) {
             None => Ok(()),
             Some(Root::Page(id)) => self.descend(*id, &target),
@@ -129,14 +138,17 @@ impl Range {
     fn next_leaf(&mut self) -> Result<bool, Error> {
         self.leaf = None;
         while let Some(step) = self.steps.last_mut() {
-            let next = if self.descending { step.index.checked_sub(1) } else { Some(step.index + 1) };
+            let (next, target) = match self.direction {
+                Direction::Ascending => (Some(step.index + 1), Target::First),
+                Direction::Descending => (step.index.checked_sub(1), Target::Last),
+            };
             match next.filter(|index| *index < step.count) {
                 None => drop(self.steps.pop()),
                 Some(index) => {
                     step.index = index;
                     let snapshot = self.snapshot.clone();
                     let child = snapshot.pages.page(step.page)?.branch_element(index)?.child;
-                    self.descend(child, if self.descending { &Target::Last } else { &Target::First })?;
+                    self.descend(child, &target)?;
                     return Ok(true);
                 }
             }
@@ -147,23 +159,29 @@ impl Range {
     fn advance(&mut self) -> Result<Option<Record>, Error> {
         loop {
             let Some(leaf) = &mut self.leaf else { return Ok(None) };
-            let at = if self.descending { leaf.next.checked_sub(1) } else { Some(leaf.next) };
+            let at = match self.direction {
+                Direction::Ascending => Some(leaf.next),
+                Direction::Descending => leaf.next.checked_sub(1),
+            };
             let Some(at) = at.filter(|at| *at < leaf.count) else {
                 if self.next_leaf()? {
                     continue;
                 }
                 return Ok(None);
             };
-            leaf.next = if self.descending { at } else { at + 1 };
+            leaf.next = match self.direction {
+                Direction::Ascending => at + 1,
+                Direction::Descending => at,
+            };
+
             let page =
                 Page { id: leaf.id, leaf: true, count: leaf.count, cover: leaf.cover, bytes: &leaf.bytes };
             let element = page.leaf_element(at)?;
-            let beyond = if self.descending {
-                element.key < self.from.as_ref()
-            } else {
-                self.to.as_ref().is_some_and(|to| element.key >= to.as_ref())
+            let is_beyond = match self.direction {
+                Direction::Ascending => self.to.as_ref().is_some_and(|to| element.key >= to.as_ref()),
+                Direction::Descending => element.key < self.from.as_ref(),
             };
-            if beyond {
+            if is_beyond {
                 return Ok(None);
             }
             if element.flags & BUCKET == 0 {

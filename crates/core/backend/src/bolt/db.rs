@@ -17,7 +17,7 @@ use super::fingerprint;
 use super::freelist::{Extent, Freelist};
 use super::meta::Meta;
 use super::outline::{Keeper, Outline, OutlineOptions, OutlineUse};
-use super::page::{FREELIST, Header, LEAF};
+use super::page::{FREELIST, Header, LEAF, META_PAGES};
 use super::residency::ReleaseCycle;
 use super::snapshot::{Pages, Readers, Root, Snapshot};
 use crate::error::Error;
@@ -51,7 +51,8 @@ pub struct Options {
     pub check_order: bool,
     /// Keeps all pages below the high-water mark in memory (`--memory-mlock`).
     pub lock_in_memory: bool,
-    /// Commits get no fingerprints if the file had none. By their absence, a member knows its first start after Go etcd.
+    /// Commits get no fingerprints if the file had none. A member recognizes its first start after Go etcd by their
+    /// absence.
     pub keeps_go_mark: bool,
     /// Keeps an outline, from which the file is opened without reading and checking its tree.
     pub outline: Option<OutlineOptions>,
@@ -105,16 +106,22 @@ impl Db {
         let meta = Meta::read(&*file, path)?;
         let file_len = file.len().map_err(Error::disk("read the length of the bolt file"))?;
         meta.check(file_len)?;
+
         let needed = meta.hwm * u64::from(meta.page_size);
         let map = map(&*file, map_len(needed, &opts)).map_err(Error::disk("map the bolt file"))?;
         let readers = Readers::default();
         let pages = Pages::new(map.clone(), &meta, &readers);
         let had_fingerprints = fingerprint::verify(&*file, &meta, &pages)?;
+
         let mut outline = Keeper::new(disk.clone(), opts.outline.clone().filter(|_| !opts.read_only));
         let outlined = outline.load(&*file, &meta, &pages)?;
         let coverage = Coverage::default();
-        let used = outlined.map_or_else(|| used_pages(&pages, &meta, opts.check_order, &coverage), Ok)?;
+        let used = match outlined {
+            Some(used) => used,
+            None => used_pages(&pages, &meta, opts.check_order, &coverage)?,
+        };
         let freelist = rebuild_freelist(&used, &meta)?;
+
         let snapshot =
             Arc::new(Snapshot::new(pages, meta, file.clone(), freelist.unused_pages(), 0, coverage)?);
         outline.build(&snapshot);
@@ -136,8 +143,9 @@ impl Db {
             had_fingerprints,
             poisoned: false,
         };
+
         db.lock_in_memory(needed)?;
-        // A file with content stays unchanged until the caller has judged it.
+        // Only a new file gets its buckets here. A file with content stays unchanged until the caller has checked it.
         if meta.txid <= 1 && !db.opts.read_only {
             db.commit_buffer(&WriteBuffer::default(), &mut |_| {})?;
         }
@@ -185,7 +193,8 @@ impl Db {
     fn extend_map(&mut self, needed: u64) -> Result<(), Error> {
         if needed > self.map.len() {
             // Readers may keep the old mapping, whose locks would count against the limit of the process.
-            if std::mem::take(&mut self.locked_bytes) > 0 {
+            if self.locked_bytes > 0 {
+                self.locked_bytes = 0;
                 self.map.unlock().map_err(Error::disk("unlock the pages of the bolt file"))?;
             }
             self.map = map(&*self.file, map_len(needed, &self.opts))
@@ -207,6 +216,7 @@ fn open_locked(disk: &dyn Disk, path: &Path, opts: &Options) -> Result<Arc<dyn F
     if opts.read_only {
         return open_shared(disk, path);
     }
+
     let exists = disk.exists(path);
     let new_path = path.with_file_name(NEW_FILE);
     let opened = if exists { path } else { &new_path };
@@ -215,6 +225,7 @@ fn open_locked(disk: &dyn Disk, path: &Path, opts: &Options) -> Result<Arc<dyn F
     if !file.lock(Lock::Flock).map_err(Error::disk("lock the bolt file"))? {
         return Err(Error::Locked(PathBuf::from(path)));
     }
+
     let empty = exists && file.len().map_err(Error::disk("read the length of the bolt file"))? == 0;
     if !exists || empty {
         let image = new_file(opts.page_size);
@@ -222,6 +233,7 @@ fn open_locked(disk: &dyn Disk, path: &Path, opts: &Options) -> Result<Arc<dyn F
         file.write_at(&image, 0).map_err(Error::disk("create the bolt file"))?;
         file.sync().map_err(Error::disk("create the bolt file"))?;
     }
+
     if !exists {
         // The file gets its name only after the sync. Otherwise a crash could leave a database that cannot be opened.
         disk.rename(&new_path, path).map_err(Error::disk("rename the new bolt file"))?;
@@ -251,30 +263,38 @@ fn new_file(page_size: u32) -> Vec<u8> {
     image
 }
 
+/// What [`open_read_only`] checks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Checks {
+    /// The structure of the tree.
+    Structure,
+    /// Also the fingerprints and the order of all keys.
+    Thorough,
+}
+
 /// Opens the latest committed state of a file read-only, with a shared lock.
-pub(crate) fn open_read_only(
-    disk: &dyn Disk,
-    path: &Path,
-    check_order: bool,
-) -> Result<Arc<Snapshot>, Error> {
+pub(crate) fn open_read_only(disk: &dyn Disk, path: &Path, checks: Checks) -> Result<Arc<Snapshot>, Error> {
     let file = open_shared(disk, path)?;
     let meta = Meta::read(&*file, path)?;
     meta.check(file.len().map_err(Error::disk("read the length of the bolt file"))?)?;
+
     let len = meta.hwm * u64::from(meta.page_size);
     let map = map(&*file, len).map_err(Error::disk("map the bolt file"))?;
     let pages = Pages::new(map, &meta, &Readers::default());
-    if check_order {
+    let is_thorough = checks == Checks::Thorough;
+    if is_thorough {
         fingerprint::verify(&*file, &meta, &pages)?;
     }
+
     let coverage = Coverage::default();
-    let freelist = rebuild_freelist(&used_pages(&pages, &meta, check_order, &coverage)?, &meta)?;
+    let freelist = rebuild_freelist(&used_pages(&pages, &meta, is_thorough, &coverage)?, &meta)?;
     Ok(Arc::new(Snapshot::new(pages, meta, file, freelist.unused_pages(), 0, coverage)?))
 }
 
 /// Creates the freelist from all pages that are not part of the tree.
 fn rebuild_freelist(used: &PageSet, meta: &Meta) -> Result<Freelist, Error> {
     let mut freelist = Freelist::default();
-    let mut page = 2;
+    let mut page = META_PAGES;
     while page < meta.hwm {
         let start = page;
         while page < meta.hwm && !used.contains(page) {

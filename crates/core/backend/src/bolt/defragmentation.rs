@@ -126,7 +126,8 @@ impl Defragmentation {
             return false;
         }
         self.obstacle = Some(DefragmentError::DiskFull { needed_bytes });
-        (self.stage, self.steps_left) = (Stage::Drain, DRAIN_COMMITS);
+        self.stage = Stage::Drain;
+        self.steps_left = DRAIN_COMMITS;
         true
     }
 
@@ -155,7 +156,9 @@ impl Defragmentation {
         if pinned_for >= Some(LONG_READ_COMMITS) {
             self.obstacle.get_or_insert(DefragmentError::Pinned);
         }
-        let (left, drain) = (self.steps_left.saturating_sub(1), (Stage::Drain, DRAIN_COMMITS));
+
+        let left = self.steps_left.saturating_sub(1);
+        let drain = (Stage::Drain, DRAIN_COMMITS);
         tx.is_relocating = !self.is_draining();
         (self.stage, self.steps_left) = match &self.stage {
             Stage::Drain => {
@@ -184,7 +187,7 @@ pub(super) fn growth_by_checksums(uncovered_pages: u64) -> u64 {
     lasting + temporary
 }
 
-/// Returns the free pages that a defragmentation leaves. In a tiny file, the whole slack could exceed the quota.
+/// Returns the number of free pages that a defragmentation leaves. In a tiny file, the whole slack could exceed the quota.
 fn kept_free(used: u64) -> u64 {
     slack(used).min(used)
 }
@@ -195,7 +198,8 @@ fn steps_max(hwm: PageId, from: PageId) -> usize {
 }
 
 fn sweep(tx: &mut Tx<'_>, first: usize, mut from: &[u8], beyond: PageId) -> Result<Stage, Error> {
-    let (base, mut budget) = (tx.base.clone(), Budget::new(STEP_COST));
+    let base = tx.base.clone();
+    let mut budget = Budget::new(STEP_COST);
     let selection = Selection { beyond, includes_uncovered: tx.adds_checksums };
     for (slot, bucket) in Bucket::ALL.into_iter().enumerate().skip(first) {
         if let Some(rest) = tx.bucket(bucket).relocate(&base.pages, from, selection, &mut budget)? {
@@ -209,18 +213,23 @@ fn sweep(tx: &mut Tx<'_>, first: usize, mut from: &[u8], beyond: PageId) -> Resu
 
 /// Returns the start of the gap with which the free pages, counted from the beginning of the file, exceed the slack.
 fn first_excess_gap(hwm: PageId, freelist: &Freelist) -> Option<PageId> {
-    let (slack, mut free) = (kept_free(hwm.saturating_sub(freelist.unused_pages())), 0);
-    let gap = freelist.extents_from(0).find(|gap| {
+    let slack = kept_free(hwm.saturating_sub(freelist.unused_pages()));
+    let mut free = 0;
+    for gap in freelist.extents_from(0) {
         free += gap.pages;
-        free > slack
-    })?;
-    (gap.end() < hwm).then_some(gap.start)
+        if free > slack {
+            return (gap.end() < hwm).then_some(gap.start);
+        }
+    }
+    None
 }
 
 /// Loads the next nodes from page `id` on. Returns the page to continue at, or `None` if no node is left.
 fn slide(tx: &mut Tx<'_>, mut id: PageId) -> Result<Option<PageId>, Error> {
-    let (base, mut budget) = (tx.base.clone(), Budget::new(STEP_COST));
+    let base = tx.base.clone();
+    let mut budget = Budget::new(STEP_COST);
     let mut has_loaded = false;
+
     while id < base.meta.hwm && !budget.is_spent() {
         if let Some(gap) = tx.freelist.extent_at(id) {
             if has_loaded {
@@ -242,6 +251,7 @@ fn slide(tx: &mut Tx<'_>, mut id: PageId) -> Result<Option<PageId>, Error> {
             id += 1;
         }
     }
+
     // Nodes that fit into no earlier gap are written after `id`, and a later step moves them again.
     Ok((has_loaded || id < base.meta.hwm).then_some(id))
 }
@@ -251,6 +261,7 @@ fn slide(tx: &mut Tx<'_>, mut id: PageId) -> Result<Option<PageId>, Error> {
 fn node_at(snapshot: &Snapshot, id: PageId) -> Option<(Bucket, Page<'_>)> {
     let page = snapshot.pages.page(id).ok()?;
     let key = page.key_at(0).ok()?;
+
     let child = |parent: &PageId| {
         let parent = snapshot.pages.page(*parent).ok().filter(|parent| !parent.leaf)?;
         Some(parent.branch_element(parent.child_for(key).ok()?).ok()?.child)

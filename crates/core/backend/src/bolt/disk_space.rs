@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use disk::Disk;
 
-/// The effect of a smaller write on the free space cannot be told from that of other writers.
+/// The effect of a smaller write on the free space cannot be distinguished from that of other writers.
 const OBSERVED_BYTES_MIN: u64 = 1 << 20;
 
 /// Size of a write.
@@ -39,7 +39,7 @@ impl DiskSpace {
         disk::with_reserve(size.added_bytes + if copies { size.overwritten_bytes } else { 0 })
     }
 
-    /// Learns from a synced write, before which `free_bytes` were free.
+    /// Records whether a synced write has taken space for the bytes that it overwrote. `free_bytes` were free before it.
     pub fn observe(&mut self, size: WriteSize, free_bytes: u64) {
         if size.overwritten_bytes >= OBSERVED_BYTES_MIN {
             let taken_bytes = free_bytes.saturating_sub(self.free_bytes());

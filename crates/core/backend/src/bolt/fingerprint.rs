@@ -24,13 +24,23 @@ const HEAD_BYTES: usize = 8;
 pub(super) const ITEM_BYTES: usize = 12;
 const CHECKSUM_BYTES: usize = 4;
 
+/// A node that waits for its fingerprint.
+struct Queued {
+    id: PageId,
+    /// Whether the node is on the path to the last record of a bucket.
+    is_last: bool,
+    /// Whether the node belongs to the root bucket.
+    lists_buckets: bool,
+}
+
 /// Adds as many fingerprints as fit to the otherwise complete meta page of `tx`. Upper levels and high keys come first,
 /// because nothing else reveals that the newest records are missing.
 pub(super) fn write(base: &Pages, tx: &TxOutput, meta_page: &mut [u8]) {
     let room_bytes = meta_page.len() - START - HEAD_BYTES - CHECKSUM_BYTES;
-    let (mut items, mut queue) = (Vec::new(), VecDeque::from([(tx.meta.root, true, true)]));
-    while let Some((id, is_last, lists_buckets)) =
-        queue.pop_front().filter(|_| items.len() + ITEM_BYTES <= room_bytes)
+    let mut items: Vec<u8> = Vec::new();
+    let mut queue = VecDeque::from([Queued { id: tx.meta.root, is_last: true, lists_buckets: true }]);
+    while items.len() + ITEM_BYTES <= room_bytes
+        && let Some(Queued { id, is_last, lists_buckets }) = queue.pop_front()
     {
         let page = match tx.pages.binary_search_by_key(&id, |(id, _)| *id).map(|at| &tx.pages[at].1) {
             Ok(image) => Header::parse(image).and_then(|header| Page::new(header, image).ok()),
@@ -38,16 +48,18 @@ pub(super) fn write(base: &Pages, tx: &TxOutput, meta_page: &mut [u8]) {
             Err(_) => is_last.then(|| base.page(id).ok()).flatten(),
         };
         let Some(page) = page else { continue };
+
         let mut is_next_last = is_last;
         // Each node of the root bucket leads to the last record of some bucket.
         let on_child = |child| {
             let is_last = lists_buckets || page.leaf || std::mem::take(&mut is_next_last);
-            queue.push_back((child, is_last, lists_buckets && !page.leaf));
+            queue.push_back(Queued { id: child, is_last, lists_buckets: lists_buckets && !page.leaf });
         };
         let Ok(crc) = fingerprint(page, on_child) else { break };
         items.put_u64_le(id);
         items.put_u32_le(crc);
     }
+
     let (covered, mut checksum) = meta_page.split_at_mut(START + HEAD_BYTES + items.len());
     let mut out = &mut covered[START..];
     out.put_u32_le(MAGIC);
@@ -64,6 +76,7 @@ pub(super) fn verify(file: &dyn File, meta: &Meta, pages: &Pages) -> Result<bool
     let Some(items) = items(&meta_page).filter(|_| Meta::parse(&meta_page) == Some(*meta)) else {
         return Ok(false);
     };
+
     for item in items.as_chunks::<ITEM_BYTES>().0 {
         let mut item = &item[..];
         let id = item.get_u64_le();
@@ -77,7 +90,8 @@ pub(super) fn verify(file: &dyn File, meta: &Meta, pages: &Pages) -> Result<bool
 /// Returns the encoded fingerprints, unless they are missing or a crash has torn them.
 pub(super) fn items(meta_page: &[u8]) -> Option<&[u8]> {
     let mut head = meta_page.get(START..START + HEAD_BYTES)?;
-    let (magic, count) = (head.get_u32_le(), head.get_u32_le() as usize);
+    let magic = head.get_u32_le();
+    let count = head.get_u32_le() as usize;
     let (covered, mut rest) = meta_page.split_at_checked(START + HEAD_BYTES + count * ITEM_BYTES)?;
     (magic == MAGIC && rest.try_get_u32_le().ok()? == crc32c(covered)).then(|| &covered[START + HEAD_BYTES..])
 }
@@ -96,17 +110,20 @@ pub(super) fn fingerprint(page: Page<'_>, mut on_child: impl FnMut(PageId)) -> R
             on_child(page.branch_element(index)?.child);
             continue;
         }
+
         let element = page.leaf_element(index)?;
         crc = add_record(crc, element.key, element.value);
         if element.flags & BUCKET == 0 {
             continue;
         }
+
         let (root, _) = bucket_header(page.id, element.value)?;
         crc = crc32c_append(crc, &root.to_le_bytes());
         if root != 0 {
             on_child(root);
             continue;
         }
+
         let inline = Page::inline(page.id, &element.value[BUCKET_HEADER..])?;
         for at in 0..inline.count {
             let record = inline.leaf_element(at)?;

@@ -13,7 +13,7 @@ use crate::yield_budget::YieldBudget;
 /// Number of pages in a region. An allocation finds its region in a tree, and searches only that region linearly.
 const REGION_PAGES: u64 = 64;
 
-/// Returns the number of pages that may stay free beside `used` pages. Every commit needs some for its branches.
+/// Returns the number of pages that may stay free in addition to `used` pages. Every commit needs some for its branches.
 pub(crate) fn slack(used: u64) -> u64 {
     used / 64 + 16
 }
@@ -72,6 +72,7 @@ impl Freelist {
                 joined = Extent { start: before.start, pages: before.pages + extent.pages };
             }
         }
+
         if let Some(pages) = self.by_start.get(&extent.end()).copied() {
             self.remove_extent(Extent { start: extent.end(), pages });
             joined.pages += pages;
@@ -165,6 +166,7 @@ impl Freelist {
                 self.written_by.insert(extent.start, written_by);
             }
         }
+
         for extent in written {
             self.written_by.remove(&extent.start);
             // Later pages are either part of `truncated` or beyond the high-water mark, and must not be added here.
@@ -192,6 +194,7 @@ impl Freelist {
             }
             is_reading
         });
+
         let mut yields = YieldBudget::default();
         for pending in candidates {
             yields.consume(1);
@@ -204,9 +207,11 @@ impl Freelist {
             }
         }
         debug_assert_eq!(self.pending_pages == 0, self.pinned.is_empty(), "only readers keep pages pending");
+
         // `written_by` affects the release of a page only if it is newer than the transaction of the oldest reader.
         let oldest = readers.first().copied().unwrap_or(u64::MAX);
-        if std::mem::replace(&mut self.oldest_reader, oldest) != oldest {
+        if self.oldest_reader != oldest {
+            self.oldest_reader = oldest;
             // The time of `retain` depends on the capacity, which a large commit or a long reader has raised.
             self.written_by.shrink_to(2 * self.written_by.len());
             self.written_by.retain(|_, written_by| *written_by > oldest);

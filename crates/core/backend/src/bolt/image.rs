@@ -22,7 +22,7 @@ pub(crate) struct LeafItem {
 }
 
 impl LeafItem {
-    /// A record can only do without its checksum if this is true.
+    /// Returns false if the record fails its checksum. Only an intact record may be written without its checksum.
     pub(super) fn is_intact(&self) -> bool {
         self.checksum.is_none_or(|checksum| checksum == checksum::of_record(&self.key, &self.value))
     }
@@ -57,7 +57,9 @@ pub(super) fn split<T>(
         if all.len() <= SPLIT_MIN || rest_size <= page_size {
             return rest.take();
         }
-        let (mut end, mut used) = (0, HEADER);
+
+        let mut end = 0;
+        let mut used = HEADER;
         while end < all.len() - PER_PAGE_MIN {
             let next = size(&all[end]);
             if end >= PER_PAGE_MIN && used + next > threshold {
@@ -66,6 +68,7 @@ pub(super) fn split<T>(
             used += next;
             end += 1;
         }
+
         let (part, others) = all.split_at(end);
         rest_size -= used - HEADER;
         rest = Some(others);
@@ -86,7 +89,7 @@ fn image(flags: u16, count: usize, size: usize, page_size: Option<usize>) -> Vec
     image
 }
 
-/// Returns how many of the first items leave room for their checksums, or else 1.
+/// Returns how many of the first items fit into a leaf together with their checksums. At least one item is taken.
 pub(super) fn covered_prefix(items: &[LeafItem], cover: Cover, page_size: usize) -> usize {
     let mut size = HEADER + items.iter().map(leaf_size).sum::<usize>();
     let mut count = items.len();
@@ -111,21 +114,24 @@ pub(super) fn leaf_image(
         _ if page_size.is_some() => Cover::Records,
         _ => return Err(checksum::wrong_record(0)),
     };
+
     let gap = cover.bytes(items.len());
     let mut out = image(LEAF, items.len(), size + gap, page_size);
     let mut data = HEADER + items.len() * ELEMENT + gap;
     for item in items {
-        let (pos, key, value) = ((data - out.len()) as u32, item.key.len() as u32, item.value.len() as u32);
-        for word in [item.flags, pos, key, value] {
+        let pos = (data - out.len()) as u32;
+        for word in [item.flags, pos, item.key.len() as u32, item.value.len() as u32] {
             out.extend_from_slice(&word.to_le_bytes());
         }
         data += item.key.len() + item.value.len();
     }
+
     out.resize(out.len() + gap, 0);
     for item in items {
         out.extend_from_slice(&item.key);
         out.extend_from_slice(&item.value);
     }
+
     checksum::seal(&mut out, items.iter().map(|item| item.checksum))?;
     checksum::assert_sealed(&out, cover, page_size, items.iter().map(|item| item.checksum));
     Ok(pad(out, page_size))
@@ -137,16 +143,19 @@ pub(super) fn branch_image(children: &[WrittenPage], page_size: usize) -> Result
     let gap = cover.bytes(children.len());
     let mut out = image(BRANCH, children.len(), size, Some(page_size));
     let mut data = HEADER + children.len() * ELEMENT + gap;
+
     for child in children {
         out.extend_from_slice(&((data - out.len()) as u32).to_le_bytes());
         out.extend_from_slice(&(child.key.len() as u32).to_le_bytes());
         out.extend_from_slice(&child.page.to_le_bytes());
         data += child.key.len();
     }
+
     out.resize(out.len() + gap, 0);
     for child in children {
         out.extend_from_slice(&child.key);
     }
+
     checksum::seal(&mut out, std::iter::empty())?;
     checksum::assert_sealed(&out, cover, Some(page_size), std::iter::empty());
     Ok(pad(out, Some(page_size)))

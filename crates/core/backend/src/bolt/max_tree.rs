@@ -16,7 +16,8 @@ impl MaxTree {
         if index >= self.capacity() {
             self.grow((index + 1).next_power_of_two());
         }
-        let (mut node, mut max) = (self.capacity() + index, value);
+        let mut node = self.capacity() + index;
+        let mut max = value;
         while node > 0 && self.nodes[node] != max {
             self.nodes[node] = max;
             max = max.max(self.nodes[node ^ 1]);

@@ -4,13 +4,15 @@ use std::path::Path;
 
 use disk::File;
 
-use super::page::{HEADER, Header, META, PageId, u32_at, u64_at};
+use super::page::{HEADER, Header, META, META_PAGES, PageId, u32_at, u64_at};
 use crate::error::Error;
 
 const MAGIC: u32 = 0xED0C_DAED;
 const VERSION: u32 = 2;
 /// Value of [`Meta::freelist`] if the freelist is not stored.
 pub(crate) const NO_FREELIST: PageId = u64::MAX;
+/// The possible page sizes, as powers of two: 1 KiB to 64 KiB.
+pub(super) const PAGE_SIZE_SHIFTS: std::ops::RangeInclusive<u32> = 10..=16;
 const CHECKSUM_OFFSET: usize = 56;
 const SIZE: usize = CHECKSUM_OFFSET + 8;
 
@@ -49,8 +51,9 @@ impl Meta {
             hwm: u64_at(body, 40)?,
             txid: u64_at(body, 48)?,
         };
-        (is_valid && meta.page_size.is_power_of_two() && (1024..=1 << 16).contains(&meta.page_size))
-            .then_some(meta)
+        let has_valid_page_size =
+            meta.page_size.is_power_of_two() && PAGE_SIZE_SHIFTS.contains(&meta.page_size.ilog2());
+        (is_valid && has_valid_page_size).then_some(meta)
     }
 
     /// Encodes the complete meta page with number `slot`.
@@ -86,6 +89,7 @@ impl Meta {
                 Err(e) => Err(Error::unreadable(offset.min(1), "read the meta pages", e)),
             }
         };
+
         let first = at(0)?;
         let second = match first {
             Some(first) => {
@@ -93,19 +97,20 @@ impl Meta {
             }
             None => {
                 let mut found = None;
-                for page_size in (10..=16).map(|shift| 1_u64 << shift) {
+                for page_size in PAGE_SIZE_SHIFTS.map(|shift| 1_u64 << shift) {
                     found = found.or(at(page_size)?.filter(|meta| u64::from(meta.page_size) == page_size));
                 }
                 found
             }
         };
+
         let newest = [first, second].into_iter().flatten().max_by_key(|meta| meta.txid);
         newest.ok_or_else(|| Error::NotBolt(path.to_path_buf()))
     }
 
     /// Returns an error if the meta page refers to pages outside of the file.
     pub(crate) fn check(&self, file_len: u64) -> Result<(), Error> {
-        let inside = |page: PageId| (2..self.hwm).contains(&page);
+        let inside = |page: PageId| (META_PAGES..self.hwm).contains(&page);
         let what = if self.hwm.checked_mul(u64::from(self.page_size)).is_none_or(|end| end > file_len) {
             "file is shorter than its high-water mark"
         } else if !inside(self.root) {

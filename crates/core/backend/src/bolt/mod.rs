@@ -5,7 +5,7 @@
 //!
 //! - [`page`], [`meta`]: parsing of pages
 //! - [`snapshot`]: a committed state, read with [`cursor`], [`scan`] and [`seek`] and verified with [`check`]
-//! - [`checksum`]: what reveals damage in a node; [`coverage`]: how many nodes have that; [`source`]: a checked copy
+//! - [`checksum`]: the checksums of a node; [`coverage`]: how many nodes have them; [`source`]: a checked copy
 //! - [`tx`]: a write transaction, with the changed [`node`]s, the [`image`]s of new pages and the [`freelist`]
 //! - [`packing`]: the sizes of leaves; [`max_tree`]: the search for free pages
 //! - [`db`]: the open file and its commits, which limit the [`residency`] of mapped pages
@@ -42,8 +42,9 @@ mod source;
 mod tx;
 
 pub use checksum::Stored;
+pub(crate) use cursor::Direction;
 pub use cursor::Range;
-pub(crate) use db::open_read_only;
+pub(crate) use db::{Checks, open_read_only};
 pub use db::{Db, Options};
 pub use defragmentation::DefragmentRequest;
 pub use outline::{Outline, OutlineOptions, OutlineUse, Summarize, Summary};

@@ -12,7 +12,7 @@ use super::image::{
     LeafItem, WrittenPage, branch_image, branch_size, covered_prefix, leaf_image, leaf_size, split,
 };
 use super::packing::{Packer, is_wasteful};
-use super::page::{BUCKET, DEPTH_MAX, HEADER, Page, PageId, order};
+use super::page::{BUCKET, DEPTH_MAX, HEADER, META_PAGES, Page, PageId, order};
 use super::snapshot::{Pages, Root};
 use crate::error::Error;
 use crate::progress::ScanCounter;
@@ -121,8 +121,10 @@ pub(crate) struct Appendix<'a> {
 impl Node {
     fn load(pages: &Pages, id: PageId) -> Result<Node, Error> {
         let (header, bytes) = pages.raw(id)?;
-        let (page, owned) = (Page::new(header, bytes)?, pages.bytes(bytes));
+        let page = Page::new(header, bytes)?;
+        let owned = pages.bytes(bytes);
         page.check()?;
+
         let items = if page.leaf {
             Items::Leaf(leaf_items(page, &|slice| owned.slice_ref(slice))?)
         } else {
@@ -132,10 +134,12 @@ impl Node {
             };
             Items::Branch((0..page.count).map(item).collect::<Result<_, Error>>()?)
         };
+
         // The spill frees these pages. A meta page or a page beyond the file must never reach the freelist.
-        assert!(id >= 2 && id + u64::from(header.overflow) < pages.hwm);
+        assert!(id >= META_PAGES && id + u64::from(header.overflow) < pages.hwm);
         let origin = Some(Extent { start: id, pages: 1 + u64::from(header.overflow) });
         let node = Node { origin, items, needs_rebalance: false };
+
         // With a damaged count, the pages of other nodes would be freed and overwritten.
         if header.overflow > 0
             && header.overflow as usize > (node.size() + page.gap().len()) / pages.page_size()
@@ -229,6 +233,14 @@ pub(crate) struct Tree {
 enum TreeRoot {
     Stored(Root),
     Node(Box<Node>),
+}
+
+/// Whether a spill may store a small tree in the value of its bucket.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Inlining {
+    Allowed,
+    /// The root bucket has no value that could hold it.
+    Forbidden,
 }
 
 /// Root of a bucket after the spill.
@@ -387,7 +399,7 @@ impl Tree {
     pub(crate) fn spill(
         self,
         page_size: usize,
-        may_be_inline: bool,
+        inlining: Inlining,
         store: &mut dyn PageStore,
     ) -> Result<Option<Spilled>, Error> {
         let root = match self.root {
@@ -395,10 +407,13 @@ impl Tree {
             TreeRoot::Stored(Root::Inline { .. }) => return Ok(None),
             TreeRoot::Node(root) => root,
         };
+
+        let may_be_inline = inlining == Inlining::Allowed;
         debug_assert!(
             !may_be_inline || matches!(root.items, Items::Leaf(_)) || root.len() > 1,
             "a bucket is spilled before it is rebalanced"
         );
+
         // An inline page has no checksums of records, so a damaged record would pass as intact there.
         if let Items::Leaf(items) = &root.items
             && may_be_inline
@@ -429,9 +444,9 @@ impl Tree {
 /// The leaves that a defragmentation rewrites.
 #[derive(Clone, Copy)]
 pub(crate) struct Selection {
-    /// All that reach this page or a later one.
+    /// All leaves that reach this page or a later one are rewritten.
     pub(crate) beyond: PageId,
-    /// Whether those without checksums are rewritten wherever they are.
+    /// Whether leaves without checksums are rewritten wherever they are.
     pub(crate) includes_uncovered: bool,
 }
 
@@ -469,6 +484,7 @@ fn relocate(
             }
             budget.spend(RELOCATION_COST * page.bytes.len() / pages.page_size());
         }
+
         let Ok(child) = item.child.node(pages) else { continue };
         if let Some(rest) = relocate(child, pages, from, selection, budget, depth + 1)? {
             return Ok(Some(rest));
@@ -485,9 +501,11 @@ fn rebalance(node: &mut Node, pages: &Pages, fill: Fill, store: &mut dyn PageSto
             rebalance(child, pages, fill, store)?;
         }
     }
+
     if fill == Fill::Packed {
         node.needs_rebalance |= join_loaded_leaves(items, store);
     }
+
     let mut at = 0;
     while at < items.len() {
         let Child::Loaded(child) = &mut items[at].child else {
@@ -506,7 +524,7 @@ fn rebalance(node: &mut Node, pages: &Pages, fill: Fill, store: &mut dyn PageSto
             at += 1;
         } else if items.len() == 1 {
             break;
-        } else if fill == Fill::Packed && items[at.checked_sub(1).unwrap_or(1)].child.node(pages).is_err() {
+        } else if fill == Fill::Packed && items[merge_partner(at)].child.node(pages).is_err() {
             // A compaction must get past a damaged neighbour.
             at += 1;
         } else {
@@ -517,6 +535,7 @@ fn rebalance(node: &mut Node, pages: &Pages, fill: Fill, store: &mut dyn PageSto
             if let Some(origin) = right.origin {
                 store.free(origin);
             }
+
             let merged = items[left].child.node(pages)?;
             merged.merge(*right)?;
             // An only child has neighbours now. It must not stay underfull: bbolt panics if it rebalances a node whose
@@ -528,6 +547,11 @@ fn rebalance(node: &mut Node, pages: &Pages, fill: Fill, store: &mut dyn PageSto
         }
     }
     Ok(())
+}
+
+/// Returns the child with which the child `at` is merged: its left neighbour, or the right one for the first child.
+fn merge_partner(at: usize) -> usize {
+    if at == 0 { 1 } else { at - 1 }
 }
 
 /// Joins adjacent loaded leaves, so that the spill packs their records together. Returns whether any were joined.
@@ -601,7 +625,8 @@ impl Spill<'_> {
         mut items: Vec<LeafItem>,
         appendix: Appendix<'_>,
     ) -> Result<Vec<WrittenPage>, Error> {
-        let (mut written, mut bytes) = (Vec::new(), 0);
+        let mut written = Vec::new();
+        let mut bytes = 0;
         for item in appendix.items {
             if bytes > appendix.part_bytes {
                 let mark = self.store.mark();
@@ -613,6 +638,7 @@ impl Spill<'_> {
                 items.clear();
                 bytes = 0;
             }
+
             let item = item?;
             debug_assert!(
                 items.last().is_none_or(|last| last.key < item.key),
@@ -633,6 +659,7 @@ impl Spill<'_> {
             }
             return Ok(written);
         }
+
         let mut packer = Packer::new(items, self.page_size);
         loop {
             if !self.store.adds_checksums()
@@ -677,7 +704,8 @@ impl Spill<'_> {
 
     fn branches(&mut self, children: &[WrittenPage]) -> Result<Vec<WrittenPage>, Error> {
         debug_assert!(!children.is_empty(), "readers take a branch without children for damage");
-        let (room, threshold) = (self.room(), self.fill.threshold(self.room()));
+        let room = self.room();
+        let threshold = self.fill.threshold(room);
         let write = |part: &[WrittenPage]| {
             // Each level must have fewer pages than the one below, or `Tree::spill` would never arrive at a root.
             debug_assert!(part.len() >= 2 || children.len() == 1);

@@ -10,7 +10,8 @@ use super::page;
 const LEAF_PAGES_MAX: usize = 8;
 /// A leaf ends as soon as its content is this many times as large as its padding.
 const CONTENT_PER_PADDING: usize = 10;
-/// The same if only the checksums keep the next record out. A few bytes would otherwise cost a record on each page.
+/// Replaces [`CONTENT_PER_PADDING`] if only the checksums keep the next record out of the leaf. Their few bytes would
+/// otherwise cost a record on each page.
 const CONTENT_PER_PADDING_DISPLACED: usize = 50;
 /// A leaf that has lost records is repacked with a neighbour if its ratio of content to padding is lower than this.
 const CONTENT_PER_PADDING_MIN: usize = 6;
@@ -67,6 +68,7 @@ impl<'a> Packer<'a> {
                 leaf.size -= leaf_size(&all[leaf.items]);
             }
         }
+
         let (part, others) = all.split_at(leaf.items);
         self.rest_size -= leaf.size - HEADER;
         self.rest = (!others.is_empty()).then_some(others);
@@ -106,8 +108,10 @@ fn first_leaf(sizes: impl Iterator<Item = usize>, total: usize, cover: Cover, pa
     let pages = |size: usize| size.div_ceil(page_size);
     let fill = |leaf: Leaf| leaf.size / pages(leaf.size);
     let is_end_near = pages(total) <= LEAF_PAGES_MAX;
+
     let mut leaf = Leaf { items: 0, size: header };
-    let (mut best, mut capacity) = (leaf, 0);
+    let mut best = leaf;
+    let mut capacity = 0;
     for size in sizes {
         if leaf.size + size > capacity {
             let adds_page =

@@ -12,7 +12,11 @@ use crate::error::Error;
 /// Page number: the offset in the file divided by the page size.
 pub(crate) type PageId = u64;
 
+/// Number of meta pages at the beginning of the file, and thus the first page that can hold a node.
+pub(crate) const META_PAGES: u64 = 2;
+/// Size of a page header in bytes.
 pub(crate) const HEADER: usize = 16;
+/// Size of an element of a leaf or branch in bytes.
 pub(crate) const ELEMENT: usize = 16;
 pub(crate) const BRANCH: u16 = 0x01;
 pub(crate) const LEAF: u16 = 0x02;
@@ -80,7 +84,7 @@ pub(crate) struct Page<'a> {
 pub(crate) struct LeafElement<'a> {
     pub(crate) flags: u32,
     pub(crate) key: &'a [u8],
-    /// Not checked. [`Stored::value`] does that.
+    /// Not compared with its checksum. [`Stored::value`] does that.
     pub(crate) value: &'a [u8],
     pub(crate) stored: Stored<'a>,
 }
@@ -154,9 +158,10 @@ impl<'a> Page<'a> {
 
     /// Returns where the key of an element is, together with its value.
     pub(super) fn extent(&self, index: usize) -> Option<Range<usize>> {
-        match self.leaf {
-            true => self.leaf_ranges(index).map(|(_, key, value)| key.start..value.end),
-            false => self.branch_range(index).map(|(key, _)| key),
+        if self.leaf {
+            self.leaf_ranges(index).map(|(_, key, value)| key.start..value.end)
+        } else {
+            self.branch_range(index).map(|(key, _)| key)
         }
     }
 
@@ -185,7 +190,8 @@ impl<'a> Page<'a> {
 
     /// Returns the index of the first element whose key is not below `key`, and whether the keys are equal.
     pub(crate) fn search(&self, key: &[u8]) -> Result<(usize, bool), Error> {
-        let (mut low, mut high) = (0, self.count);
+        let mut low = 0;
+        let mut high = self.count;
         while low < high {
             let middle = low + (high - low) / 2;
             match order(self.key_at(middle)?, key) {

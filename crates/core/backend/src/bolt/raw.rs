@@ -9,12 +9,17 @@ use disk::File;
 use super::checksum::{self, Cover, Stored};
 use super::fingerprint;
 use super::meta::Meta;
-use super::page::{self, BRANCH, BUCKET, BUCKET_HEADER, DEPTH_MAX, Header, LEAF, Page, PageId};
+use super::page::{self, BRANCH, BUCKET, BUCKET_HEADER, DEPTH_MAX, Header, LEAF, META_PAGES, Page, PageId};
 use crate::{Bucket, schema};
 
 const NODE_BYTES_MAX: u64 = 128 << 20;
 const SECTOR_BYTES: usize = 512;
 const SCAN_BYTES: u64 = 1 << 20;
+/// Without a valid meta page, the page size is the one of these with which the most nodes are found.
+const PAGE_SIZE_CANDIDATES: [u64; 4] = [65_536, 16_384, 8192, PAGE_BYTES_DEFAULT];
+const PAGE_BYTES_DEFAULT: u64 = 4096;
+/// The search for the page size reads the pages below this one.
+const SEARCHED_PAGES: u64 = 1000;
 
 /// A file that may have been a bolt file.
 pub struct RawFile {
@@ -113,11 +118,11 @@ impl RawFile {
         let len = file.len().unwrap_or(0);
         let with_pages =
             |page_bytes: u64| RawFile { file: file.clone(), page_bytes, pages: len / page_bytes };
-        let nodes = |bytes: &u64| (2..1000).filter_map(|id| with_pages(*bytes).node(id)).count();
+        let nodes =
+            |bytes: &u64| (META_PAGES..SEARCHED_PAGES).filter_map(|id| with_pages(*bytes).node(id)).count();
         let stored = Meta::read(&*file, "".as_ref()).ok().map(|meta| meta.page_size.into());
-        with_pages(
-            stored.or_else(|| [65_536, 16_384, 8192, 4096].into_iter().max_by_key(nodes)).unwrap_or(4096),
-        )
+        let page_bytes = stored.or_else(|| PAGE_SIZE_CANDIDATES.into_iter().max_by_key(nodes));
+        with_pages(page_bytes.unwrap_or(PAGE_BYTES_DEFAULT))
     }
 
     /// Returns the size of all pages.
@@ -130,7 +135,7 @@ impl RawFile {
     }
 
     fn node(&self, id: PageId) -> Option<(Header, Vec<u8>)> {
-        let first = (2..self.pages).contains(&id).then(|| self.read(id, 1))?;
+        let first = (META_PAGES..self.pages).contains(&id).then(|| self.read(id, 1))?;
         let header = header_of(&first, id)?;
         let pages =
             (u64::from(header.overflow) + 1).min(self.pages - id).min(NODE_BYTES_MAX / self.page_bytes);
@@ -142,12 +147,14 @@ impl RawFile {
         let pages = [0, 1].map(|slot| self.read(slot, 1));
         let mut metas = Vec::from_iter(pages.iter().filter_map(|page| Some((Meta::parse(page)?, page))));
         metas.sort_by_key(|(meta, _)| std::cmp::Reverse(meta.txid));
+
         let matches = |mut item: &[u8]| {
             let found = self.node(item.get_u64_le()).and_then(|(header, bytes)| {
                 fingerprint::fingerprint(Page::new(header, &bytes).ok()?, drop).ok()
             });
             found == Some(item.get_u32_le())
         };
+
         let root = |(at, (meta, page)): (usize, &(Meta, &Vec<u8>))| {
             let root = self.root(meta.root);
             let is_fresh = fingerprint::items(page)
@@ -168,15 +175,17 @@ impl RawFile {
 
     /// Reads a page as a root.
     pub fn root(&self, id: PageId) -> Root {
-        let (mut buckets, mut holes) = (BTreeMap::new(), Vec::new());
+        let mut buckets = BTreeMap::new();
+        let mut holes = Vec::new();
         self.descend(id, Hole::default(), 0, &mut BTreeSet::new(), &mut holes, &mut |record| {
             let bucket = Bucket::ALL
                 .into_iter()
                 .find(|bucket| record.is_bucket && bucket.name().as_bytes() == record.key);
-            buckets.extend(
-                bucket.map(|bucket| (bucket, (Bytes::copy_from_slice(record.value), record.integrity))),
-            );
+            if let Some(bucket) = bucket {
+                buckets.insert(bucket, (Bytes::copy_from_slice(record.value), record.integrity));
+            }
         });
+
         Root {
             is_stored: false,
             is_newest: false,
@@ -206,7 +215,9 @@ impl RawFile {
             }
             Err(_) => false,
         };
-        holes.extend((!is_whole).then(Hole::default));
+        if !is_whole {
+            holes.push(Hole::default());
+        }
         holes
     }
 
@@ -230,14 +241,17 @@ impl RawFile {
         each: Visitor<'_>,
     ) {
         let node = self.node(id).filter(|_| depth < DEPTH_MAX);
-        match node
-            .as_ref()
-            .and_then(|(header, bytes)| Page::new(*header, bytes).ok())
-            .filter(|page| is_within(*page, &bounds))
-        {
-            Some(page) if page.leaf && self.records(page, each) => {}
-            Some(page) if !page.leaf && branches.insert(id) => {
-                let (is_damaged, before_branch) = (page.check().is_err(), holes.len());
+        let page = node.as_ref().and_then(|(header, bytes)| Page::new(*header, bytes).ok());
+        match page.filter(|page| is_within(*page, &bounds)) {
+            Some(page) if page.leaf => {
+                let is_whole = self.records(page, each);
+                if !is_whole {
+                    holes.push(bounds);
+                }
+            }
+            Some(page) if branches.insert(id) => {
+                let is_damaged = page.check().is_err();
+                let before_branch = holes.len();
                 for (at, child) in (0..page.count).flat_map(|at| page.branch_element(at)).enumerate() {
                     let end = page.key_at(at + 1).ok().map(<[u8]>::to_vec).or(bounds.1.clone());
                     let before_child = holes.len();
@@ -248,7 +262,8 @@ impl RawFile {
                         hole.0 = previous.unwrap_or(&bounds.0[..]).to_vec();
                     }
                 }
-                // A wrong count hides children. So may damage that no child reveals.
+
+                // A wrong count hides children. Damage that no child reveals may hide some, too.
                 if is_damaged && (page.cover != Cover::Node || holes.len() == before_branch) {
                     holes.push(bounds);
                 }
@@ -273,20 +288,24 @@ impl RawFile {
         let mut is_whole = is_valid || page.cover == Cover::Records;
         let page = if is_whole { page } else { with_hidden_checksums(page) };
         let mut end = page.gap().end;
+
         let is_lost = |at: usize| {
             let sector = &page.bytes[at..page.bytes.len().min(at + SECTOR_BYTES)];
             sector == [0; SECTOR_BYTES]
                 || sector == [0xff; SECTOR_BYTES]
                 || header_of(sector, page.id + at as u64 / self.page_bytes).is_some()
         };
+
         for element in (0..page.count).map(|at| page.leaf_element(at)) {
             let Ok(page::LeafElement { flags, key, value, stored }) = element else {
                 is_whole = false;
                 continue;
             };
+
             let start = key.as_ptr().addr() - page.bytes.as_ptr().addr();
             is_whole &= start == end;
             end = start + key.len() + value.len();
+
             let mut sectors = (start.max(1).next_multiple_of(SECTOR_BYTES)..end).step_by(SECTOR_BYTES);
             let mut integrity = integrity_of(stored, page.cover, is_valid);
             if integrity == Integrity::Unchecked && sectors.any(is_lost) {
@@ -301,16 +320,17 @@ impl RawFile {
     /// Passes on the records of all leaves, also of free ones and of all buckets. Returns the pages that look like roots.
     /// `advance` gets each number of bytes that are done.
     pub fn scan(&self, each: Visitor<'_>, advance: &dyn Fn(u64)) -> Vec<PageId> {
-        let (mut roots, step) = (Vec::new(), SCAN_BYTES / self.page_bytes);
+        let step = SCAN_BYTES / self.page_bytes;
+        let mut roots = Vec::new();
         for first in (0..self.pages).step_by(step as usize) {
             let chunk = self.read(first, step.min(self.pages - first));
             for (id, bytes) in (first..).zip(chunk.chunks(self.page_bytes as usize)) {
                 let Some(header) = header_of(bytes, id) else { continue };
                 let page = Page::new(header, bytes).ok();
-                if page
-                    .and_then(|page| page.key_at(0).ok())
-                    .is_some_and(|key| Bucket::ALL.iter().any(|bucket| bucket.name().as_bytes() == key))
-                {
+                let first_key = page.and_then(|page| page.key_at(0).ok());
+                let is_root = first_key
+                    .is_some_and(|key| Bucket::ALL.iter().any(|bucket| bucket.name().as_bytes() == key));
+                if is_root {
                     roots.push(id);
                 } else if header.flags == LEAF {
                     match page.filter(|_| header.overflow == 0) {

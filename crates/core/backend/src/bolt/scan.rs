@@ -29,6 +29,7 @@ impl Snapshot {
                     below.push((element.key.to_vec(), element.child));
                 }
             }
+
             let is_lowest =
                 below.first().is_some_and(|(_, id)| self.pages.page(*id).is_ok_and(|page| page.leaf));
             if depth > DEPTH_MAX || below.len() as u64 > self.meta.hwm {
@@ -47,13 +48,15 @@ impl Snapshot {
     /// Checks that the root has only buckets, and that none of etcd's is missing while an unknown one exists.
     pub(crate) fn check_buckets(&self) -> Result<(), Error> {
         let is_complete = Bucket::ALL.iter().all(|bucket| self.root(*bucket).is_some());
-        let (mut pending, mut visited) = (vec![self.meta.root], 0);
+        let mut pending = vec![self.meta.root];
+        let mut visited = 0;
         while let Some(id) = pending.pop() {
             let page = self.pages.page(id)?;
             visited += 1;
             if visited > self.meta.hwm {
                 return Err(Error::damaged(id, "tree is too deep or has a cycle"));
             }
+
             for index in 0..page.count {
                 if !page.leaf {
                     pending.push(page.branch_element(index)?.child);
@@ -78,7 +81,8 @@ impl Snapshot {
         (from, to): (&[u8], Option<&[u8]>),
         mut each: impl FnMut(Scanned<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
-        let (yields, scanned) = (YieldBudget::default(), ScanCounter::default());
+        let yields = YieldBudget::default();
+        let scanned = ScanCounter::default();
         let mut walk = Walk { snapshot: self, from, to, visited: 0, yields, scanned };
         match self.root(bucket) {
             None => Ok(()),
@@ -116,6 +120,7 @@ impl Walk<'_> {
             Ok(page) => page,
             Err(error) => return each(Err(error)),
         };
+
         self.scanned.add(page.bytes);
         // Processing a record costs the caller more than reading it.
         self.yields.consume(1 + page.count / 4);

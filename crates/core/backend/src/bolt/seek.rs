@@ -30,7 +30,8 @@ impl<'a> Subtree<'a> {
 
     /// Returns the index of the child whose subtree may contain `key`.
     fn child_for(&mut self, key: &[u8]) -> Result<usize, Error> {
-        let (page, next) = (&self.page, self.next);
+        let page = &self.page;
+        let next = self.next;
         let is_next = next < page.count
             && order(key, page.key_at(next)?).is_ge()
             && (next + 1 == page.count || order(key, page.key_at(next + 1)?).is_lt());
@@ -48,6 +49,7 @@ impl<'a> Subtree<'a> {
                 return Ok((element.flags & BUCKET == 0).then_some(element.stored));
             }
         }
+
         let (index, exact) = self.page.search(key)?;
         self.next = index + usize::from(exact);
         if !exact {
@@ -64,9 +66,10 @@ impl<'a> Seeker<'a> {
     }
 
     fn page(&self, id: PageId) -> Result<Page<'a>, Error> {
-        match self.bucket.is_append_only() {
-            true => self.snapshot.pages.page_towards_revision(id),
-            false => self.snapshot.pages.page(id),
+        if self.bucket.is_append_only() {
+            self.snapshot.pages.page_towards_revision(id)
+        } else {
+            self.snapshot.pages.page(id)
         }
     }
 
@@ -80,6 +83,7 @@ impl<'a> Seeker<'a> {
                 return Ok(found.filter(|found| !found.bucket).map(|found| found.stored));
             }
         };
+
         self.unwind_path(root, key)?;
         while let Some(tree) = self.path.last_mut() {
             if tree.page.leaf {
@@ -103,12 +107,12 @@ impl<'a> Seeker<'a> {
     /// Descends from a branch to the child for `key`.
     fn descend(&mut self, key: &[u8]) -> Result<(), Error> {
         let is_deep = self.path.len() > DEPTH_MAX;
-        let Some(Subtree { page, from, to, .. }) = self.path.last() else { return Ok(()) };
+        let Some(tree) = self.path.last_mut() else { return Ok(()) };
+        let Subtree { page, from, to, .. } = *tree;
         if is_deep {
             return Err(Error::damaged(page.id, "tree is too deep or has a cycle"));
         }
-        let (page, from, to) = (*page, *from, *to);
-        let Some(tree) = self.path.last_mut() else { return Ok(()) };
+
         let index = tree.child_for(key)?;
         let element = page.branch_element(index)?;
         // Keys below the first one also belong to the first child.
@@ -133,6 +137,7 @@ impl<'a> Seeker<'a> {
         self.snapshot
             .pages
             .prefetch_leaves(leaf_ranges.iter().map(|range| (range.leaf, range.end - range.begin)));
+
         for LeafRange { leaf, begin, end } in leaf_ranges {
             let page = self.page(leaf)?;
             // The caller repeats each miss with all checks.
@@ -147,7 +152,9 @@ impl<'a> Seeker<'a> {
 
     /// Groups `keys` by their leaves. Reads branches and the first leaf, but no other leaves.
     fn leaf_ranges<K: AsRef<[u8]>>(&mut self, root: PageId, keys: &[K]) -> Result<Vec<LeafRange>, Error> {
-        let (mut leaf_ranges, mut depth, mut upper) = (Vec::<LeafRange>::new(), 0, None);
+        let mut leaf_ranges = Vec::<LeafRange>::new();
+        let mut depth = 0;
+        let mut upper = None;
         for (nth, key) in keys.iter().enumerate() {
             let key = key.as_ref();
             if let Some(last) =
@@ -156,11 +163,13 @@ impl<'a> Seeker<'a> {
                 last.end = nth + 1;
                 continue;
             }
+
             if depth == 0 {
                 // All leaves have the same depth.
                 self.find(key)?;
                 depth = self.path.len();
             }
+
             self.path.truncate(depth - 1);
             let mut leaf = root;
             if depth > 1 {
@@ -171,9 +180,10 @@ impl<'a> Seeker<'a> {
                 let Some(branch) = self.path.last_mut() else { continue };
                 let index = branch.child_for(key)?;
                 leaf = branch.page.branch_element(index)?.child;
-                upper = match index + 1 < branch.page.count {
-                    true => Some(branch.page.branch_element(index + 1)?.key),
-                    false => branch.to,
+                upper = if index + 1 < branch.page.count {
+                    Some(branch.page.branch_element(index + 1)?.key)
+                } else {
+                    branch.to
                 };
             }
             leaf_ranges.push(LeafRange { leaf, begin: nth, end: nth + 1 });

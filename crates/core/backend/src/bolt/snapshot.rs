@@ -10,10 +10,10 @@ use parking_lot::Mutex;
 use super::check;
 use super::checksum::{Cover, Seal, Stored};
 use super::coverage::Coverage;
-use super::cursor::Range;
+use super::cursor::{Direction, Range};
 use super::meta::{Meta, NO_FREELIST};
 use super::page::{
-    self, BUCKET, BUCKET_HEADER, DEPTH_MAX, ELEMENT, HEADER, Header, Page, PageId, bucket_header,
+    self, BUCKET, BUCKET_HEADER, DEPTH_MAX, ELEMENT, HEADER, Header, META_PAGES, Page, PageId, bucket_header,
 };
 use crate::error::Error;
 use crate::schema::Bucket;
@@ -98,9 +98,10 @@ impl Pages {
 
     /// Returns header and bytes, including overflow pages, of a page that is not a meta page.
     pub(crate) fn raw(&self, id: PageId) -> Result<(Header, &[u8]), Error> {
-        if !(2..self.hwm).contains(&id) {
+        if !(META_PAGES..self.hwm).contains(&id) {
             return Err(Error::damaged(id, "page is outside of the file"));
         }
+
         let offset = id * self.page_size;
         let first = self.map.get(offset, self.page_size());
         let header =
@@ -113,6 +114,7 @@ impl Pages {
         {
             return Ok((header, bytes));
         }
+
         let pages = 1 + u64::from(header.overflow);
         if pages > self.hwm - id {
             return Err(Error::damaged(id, "overflow is beyond the end of the file"));
@@ -134,8 +136,8 @@ impl Pages {
         Page::new(header, bytes)
     }
 
-    /// Returns a page on the way to a record of the bucket `key`. Such a record never changes, and its checksum covers its
-    /// revision. So one that is found is right, however damaged the way was, unless [`Page::may_be_foreign`].
+    /// Returns a page on the path to a record of the bucket `key`. Such a record never changes, and its checksum covers its
+    /// revision. A record that is found is therefore right even if the path was damaged, unless [`Page::may_be_foreign`].
     pub(super) fn page_towards_revision(&self, id: PageId) -> Result<Page<'_>, Error> {
         let page = self.unchecked_page(id)?;
         if page.leaf && page.cover != Cover::Records {
@@ -147,7 +149,8 @@ impl Pages {
     /// Converts a slice of these pages, usually a whole page, to `Bytes` that pin the pages. Only for internal use:
     /// data for callers is copied, because a client may leave a response unread for a long time.
     pub(crate) fn bytes(&self, slice: &[u8]) -> Bytes {
-        let (pinned, offset) = (self.pinned.clone(), self.map.offset_of(slice));
+        let pinned = self.pinned.clone();
+        let offset = self.map.offset_of(slice);
         Bytes::from_owner(PinnedRange { pinned, offset, len: slice.len() })
     }
 
@@ -290,9 +293,9 @@ pub struct Snapshot {
     roots: [Option<Root>; Bucket::ALL.len()],
     /// Number of pages that are not part of the tree.
     pub(crate) unused: u64,
-    /// Number of those that readers may still access.
+    /// Number of unused pages that readers may still access.
     pub(crate) pending: u64,
-    /// Number of the unused pages by which the file has grown while a long reader held others.
+    /// Number of unused pages by which the file has grown while a long reader kept other pages from being reused.
     pub(crate) lent: u64,
     /// Number of pages written or freed by commits since the file was opened.
     pub(crate) turnover: u64,
@@ -332,9 +335,10 @@ impl Snapshot {
 
     pub(crate) fn get(&self, bucket: Bucket, key: &[u8]) -> Result<Option<Bytes>, Error> {
         let Some(root) = self.root(bucket) else { return Ok(None) };
-        let found = match bucket.is_append_only() {
-            true => self.pages.find_revision(root, key)?,
-            false => self.pages.find(root, key)?,
+        let found = if bucket.is_append_only() {
+            self.pages.find_revision(root, key)?
+        } else {
+            self.pages.find(root, key)?
         };
         match found {
             Some(LeafEntry { bucket: false, stored, .. }) => {
@@ -345,11 +349,11 @@ impl Snapshot {
     }
 
     pub(crate) fn range(self: &Arc<Self>, bucket: Bucket, from: &[u8], to: Option<&[u8]>) -> Range {
-        Range::new(self.clone(), bucket, from, to, false)
+        Range::new(self.clone(), bucket, from, to, Direction::Ascending)
     }
 
     pub(crate) fn range_rev(self: &Arc<Self>, bucket: Bucket, from: &[u8], to: Option<&[u8]>) -> Range {
-        Range::new(self.clone(), bucket, from, to, true)
+        Range::new(self.clone(), bucket, from, to, Direction::Descending)
     }
 
     /// Returns the size in bytes up to the high-water mark.
@@ -390,7 +394,7 @@ impl Snapshot {
 
     /// See [`crate::ReadTx::covered_share`].
     pub(crate) fn covered_share(&self) -> Option<f64> {
-        let used_pages = self.meta.hwm.saturating_sub(self.unused + 2).max(1);
+        let used_pages = self.meta.hwm.saturating_sub(self.unused + META_PAGES).max(1);
         Some(used_pages.saturating_sub(self.coverage.uncovered_pages()?) as f64 / used_pages as f64)
     }
 }
@@ -401,11 +405,13 @@ pub(crate) fn stored_freelist(pages: &Pages, meta: &Meta) -> Result<Option<(Vec<
     if meta.freelist == NO_FREELIST {
         return Ok(None);
     }
+
     let (header, bytes) = pages.raw(meta.freelist)?;
     let damaged = |what| Error::damaged(meta.freelist, what);
     if header.flags != FREELIST {
         return Err(damaged("page is not a freelist"));
     }
+
     let (count, first) = match header.count {
         u16::MAX => (u64_at(bytes, HEADER).ok_or(damaged("freelist has no count"))?, HEADER + 8),
         count => (u64::from(count), HEADER),
@@ -413,12 +419,13 @@ pub(crate) fn stored_freelist(pages: &Pages, meta: &Meta) -> Result<Option<(Vec<
     if count > (bytes.len() - first) as u64 / 8 {
         return Err(damaged("freelist exceeds its page"));
     }
+
     let ids: Vec<PageId> =
         bytes[first..].as_chunks().0.iter().take(count as usize).map(|id| u64::from_le_bytes(*id)).collect();
     if ids.windows(2).any(|pair| pair[0] >= pair[1]) {
         return Err(damaged("freelist is not in order"));
     }
-    if ids.first().is_some_and(|id| *id < 2) || ids.last().is_some_and(|id| *id >= meta.hwm) {
+    if ids.first().is_some_and(|id| *id < META_PAGES) || ids.last().is_some_and(|id| *id >= meta.hwm) {
         return Err(damaged("freelist contains a page outside of the file"));
     }
     Ok(Some((ids, 1 + u64::from(header.overflow))))

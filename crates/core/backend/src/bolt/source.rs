@@ -11,7 +11,7 @@ use super::snapshot::{Root, Snapshot};
 use crate::error::Error;
 use crate::schema::Bucket;
 
-/// A larger node is read from the mapping, because its size may be the damage.
+/// A larger node is read from the mapping instead of being copied, because its size may be damaged.
 const COPIED_BYTES_MAX: u64 = 16 << 20;
 /// The memory of the mapping is released after this many branches. Linux maps up to 16 pages for each.
 const RELEASE_BRANCHES: usize = 1024;
@@ -58,10 +58,12 @@ impl SnapshotSource {
         let wanted =
             usize::try_from(self.len().saturating_sub(offset)).map_or(buf.len(), |left| left.min(buf.len()));
         let buf = &mut buf[..wanted];
+
         let head =
             usize::try_from(offset).ok().and_then(|offset| self.head.get(offset..)).unwrap_or_default();
         let from_head = head.len().min(wanted);
         buf[..from_head].copy_from_slice(&head[..from_head]);
+
         let mut at = from_head;
         while at < wanted {
             let n = self.snapshot.file.read_at(&mut buf[at..], offset + at as u64)?;
@@ -72,6 +74,7 @@ impl SnapshotSource {
             }
             at += n;
         }
+
         match self.check(buf, offset) {
             Ok(()) => Ok(wanted),
             Err(error @ Error::Damaged { .. }) => Err(io::Error::new(io::ErrorKind::InvalidData, error)),
@@ -79,16 +82,17 @@ impl SnapshotSource {
         }
     }
 
-    /// Checks the nodes that begin or end in `part`, which was read at `offset`. A slow receiver can leave much time
-    /// between the two.
+    /// Checks the nodes that begin or end in `part`, which was read at `offset`. With a slow receiver, much time can pass
+    /// between the reads of a node's beginning and its end.
     fn check(&self, part: &[u8], offset: u64) -> Result<(), Error> {
         let nodes = self.nodes.get_or_init(|| find_nodes(&self.snapshot)).as_ref().map_err(Error::clone)?;
         let page_size = u64::from(self.snapshot.meta.page_size);
-        let (first, end) =
-            (offset.div_ceil(page_size).min(self.snapshot.meta.hwm), offset + part.len() as u64);
+        let first = offset.div_ceil(page_size).min(self.snapshot.meta.hwm);
+        let end = offset + part.len() as u64;
         let earlier =
             (first.saturating_sub(COPIED_BYTES_MAX / page_size)..first).rfind(|id| nodes.contains(*id));
         let within = (offset.div_ceil(page_size)..end.div_ceil(page_size)).filter(|id| nodes.contains(*id));
+
         for id in earlier.into_iter().chain(within) {
             let rest = (id * page_size).checked_sub(offset).map_or(&[][..], |at| &part[at as usize..]);
             let header = Header::parse(&self.complete(id, rest, 1)?).filter(|header| header.id == id);
@@ -111,6 +115,7 @@ impl SnapshotSource {
         if len > COPIED_BYTES_MAX || id + count > self.snapshot.meta.hwm {
             return Ok(Cow::Borrowed(self.snapshot.pages.raw(id)?.1));
         }
+
         let mut bytes = start.to_vec();
         disk::pad_with_zeros(&mut bytes, len as usize);
         let read =
@@ -127,6 +132,7 @@ fn find_nodes(snapshot: &Snapshot) -> Result<PageSet, Error> {
         Root::Page(id) => Some(*id),
         Root::Inline { .. } => None,
     });
+
     let mut levels = Vec::from_iter(buckets.chain([snapshot.meta.root]).map(|root| vec![root]));
     while let Some(level) = levels.pop() {
         if let Some(id) = level.iter().find(|id| !nodes.mark(**id)) {
@@ -136,6 +142,7 @@ fn find_nodes(snapshot: &Snapshot) -> Result<PageSet, Error> {
         if snapshot.pages.page(level[0])?.leaf {
             continue;
         }
+
         let mut below = Vec::new();
         for (nth, id) in (1_usize..).zip(level) {
             let page = snapshot.pages.page(id)?;

@@ -8,8 +8,8 @@ use super::checksum;
 use super::freelist::{Extent, Freelist, slack};
 use super::image::LeafItem;
 use super::meta::{Meta, NO_FREELIST};
-use super::node::{Appendix, Fill, PageStore, Spilled, Tree};
-use super::page::{BUCKET, BUCKET_HEADER, PageId, bucket_header};
+use super::node::{Appendix, Fill, Inlining, PageStore, Spilled, Tree};
+use super::page::{BUCKET, BUCKET_HEADER, META_PAGES, PageId, bucket_header};
 use super::snapshot::{Root, Snapshot};
 use crate::error::Error;
 use crate::schema::Bucket;
@@ -34,7 +34,7 @@ pub(super) struct Tx<'a> {
     pub(super) repacks: bool,
     /// See [`PageStore::adds_checksums`].
     pub(super) adds_checksums: bool,
-    /// Without it, all pages stay in memory, so that the transaction can be rolled back.
+    /// If this is `None`, all pages stay in memory, so that the transaction can be rolled back.
     pub(super) early_writer: Option<EarlyWriter<'a>>,
     early_pages: u64,
     txid: u64,
@@ -81,7 +81,7 @@ impl TxOutput {
     /// Checks, before anything is written, that the transaction follows `base` and that its pages are its own.
     pub(super) fn assert_invariants(&self, base: &Meta, freelist: &Freelist) {
         assert_eq!(self.meta.txid, base.txid + 1, "a commit does not follow the previous one");
-        let mut end = 2;
+        let mut end = META_PAGES;
         for extent @ Extent { start, .. } in self.extents() {
             assert!(start >= end, "a commit would write page {start} twice, or overwrite a meta page");
             assert!(
@@ -103,7 +103,8 @@ impl TxOutput {
 impl<'a> Tx<'a> {
     pub(super) fn new(base: Arc<Snapshot>, freelist: &'a mut Freelist) -> Tx<'a> {
         let buckets = [const { None }; Bucket::ALL.len()];
-        let (txid, hwm) = (base.meta.txid + 1, base.meta.hwm);
+        let txid = base.meta.txid + 1;
+        let hwm = base.meta.hwm;
         Tx {
             base,
             freelist,
@@ -158,6 +159,7 @@ impl<'a> Tx<'a> {
         if appendix.is_some() {
             self.bucket(Bucket::Key);
         }
+
         let base = self.base.clone();
         let page_size = base.pages.page_size();
         let mut root = Tree::stored(Root::Page(base.meta.root), Fill::Half);
@@ -166,6 +168,7 @@ impl<'a> Tx<'a> {
                 root.load_path(&base.pages, bucket.name().as_bytes())?;
             }
         }
+
         for bucket in Bucket::BY_NAME {
             if let Some(mut tree) = self.buckets[bucket.slot()].take() {
                 tree.rebalance(&base.pages, &mut self)?;
@@ -173,11 +176,12 @@ impl<'a> Tx<'a> {
             }
         }
         phase_done(Phase::Rebalance);
+
         for bucket in Bucket::BY_NAME {
             let Some(tree) = self.buckets[bucket.slot()].take() else { continue };
             let spilled = match appendix.take_if(|_| bucket == Bucket::Key) {
                 Some(appendix) => Some(tree.spill_with(appendix, &base.pages, &mut self)?),
-                None => tree.spill(page_size, true, &mut self)?,
+                None => tree.spill(page_size, Inlining::Allowed, &mut self)?,
             };
             let Some(spilled) = spilled else { continue };
             if let (Spilled::Page(new), Some(Root::Page(old))) = (&spilled, base.root(bucket))
@@ -189,18 +193,22 @@ impl<'a> Tx<'a> {
             let key = Bytes::from_static(bucket.name().as_bytes());
             root.put(&base.pages, LeafItem { flags: BUCKET, key, value, checksum: None })?;
         }
-        let root = match root.spill(page_size, false, &mut self)? {
+
+        let root = match root.spill(page_size, Inlining::Forbidden, &mut self)? {
             Some(Spilled::Page(root)) => root,
             _ => base.meta.root,
         };
+
         if base.meta.freelist != NO_FREELIST {
             let (header, _) = base.pages.raw(base.meta.freelist)?;
             self.free(Extent { start: base.meta.freelist, pages: 1 + u64::from(header.overflow) });
         }
         let meta = Meta { root, freelist: NO_FREELIST, hwm: self.hwm, txid: self.txid, ..base.meta };
         phase_done(Phase::Spill);
+
         self.out.sort_unstable_by_key(|(id, _)| *id);
-        let (early_pages, unused_pages) = (self.early_pages, self.freelist.unused_pages());
+        let early_pages = self.early_pages;
+        let unused_pages = self.freelist.unused_pages();
         Ok(TxOutput { pages: self.out, early_pages, freed: self.freed, unused_pages, meta })
     }
 
@@ -212,6 +220,7 @@ impl<'a> Tx<'a> {
             Some(found) => bucket_header(found.page, found.stored.value()?)?.1,
             None => 0,
         };
+
         let (root, image) = match spilled {
             Spilled::Page(root) => (root, Vec::new()),
             Spilled::Inline(image) => (0, image),
@@ -256,7 +265,10 @@ impl PageStore for Tx<'_> {
         let mut pages = self.out.split_off(mark);
         pages.sort_unstable_by_key(|(id, _)| *id);
         for (id, image) in &pages {
-            assert!(*id >= 2 && self.freelist.extent_at(*id).is_none(), "page {id} is not the commit's own");
+            assert!(
+                *id >= META_PAGES && self.freelist.extent_at(*id).is_none(),
+                "page {id} is not the commit's own"
+            );
             self.early_pages += (image.len() / self.base.pages.page_size()) as u64;
         }
         write(&pages, self.hwm)

@@ -15,7 +15,7 @@ use crate::write_buffer::WriteBuffer;
 
 /// With less free disk space, a compaction only rewrites the leaves from which it deletes.
 const REPACK_FREE_BYTES_MIN: u64 = 64 << 20;
-/// A reader that is older than this many commits is a long one, such as a snapshot. Others end while a commit runs.
+/// A reader that is older than this many commits is a long one, such as a snapshot. Short readers end while a commit runs.
 const SHORT_READER_COMMITS: u64 = 2;
 
 /// The changes of a commit. They are made again if the transaction is rolled back.
@@ -31,6 +31,7 @@ impl Db {
         self.outline.loaded = None;
         let repacks = buffer.prune_cost() == 0 || self.space.free_bytes() >= REPACK_FREE_BYTES_MIN;
         let appended_from = self.streamed_from(buffer);
+
         let change = |tx: &mut Tx<'_>| {
             tx.repacks = repacks;
             Bucket::ALL.into_iter().try_for_each(|bucket| {
@@ -46,6 +47,7 @@ impl Db {
                 })
             })
         };
+
         self.release_cycle.count(buffer.scanned_bytes() as u64);
         let Some(from) = appended_from.clone() else { return self.commit(Some(&change), phase_done) };
         let part_bytes = (self.opts.streamed_bytes_min / 8).max(2 * self.snapshot.pages.page_size());
@@ -58,8 +60,13 @@ impl Db {
     /// Returns the first key that `buffer` puts into the bucket `key`, if those puts are many and follow all stored records.
     fn streamed_from(&self, buffer: &WriteBuffer) -> Option<Bytes> {
         let is_large = buffer.batched_bytes() >= self.opts.streamed_bytes_min;
-        let first = is_large.then(|| buffer.lowest(Bucket::Key))??;
-        self.snapshot.range(Bucket::Key, &first, None).next().is_none().then_some(first)
+        if !is_large {
+            return None;
+        }
+
+        let first = buffer.lowest(Bucket::Key)?;
+        let follows_all = self.snapshot.range(Bucket::Key, &first, None).next().is_none();
+        follows_all.then_some(first)
     }
 
     /// Commits `change` and `appendix`, whose leaves go to free pages as soon as they are complete. As in any commit, nothing
@@ -73,7 +80,9 @@ impl Db {
         self.begin_commit()?;
         // The outline is made from the pages in memory. Later commits build a new one.
         self.outline.give_up(&self.snapshot);
-        let (base, mut freelist) = (self.snapshot(), std::mem::take(&mut self.freelist));
+
+        let base = self.snapshot();
+        let mut freelist = std::mem::take(&mut self.freelist);
         let pending_before = freelist.pending_pages();
         let mut write_early = |pages: &[NewPage], hwm| self.write_pages(pages, hwm).map(drop);
         let mut tx = Tx::new(base, &mut freelist);
@@ -92,9 +101,11 @@ impl Db {
     }
 
     fn begin_commit(&mut self) -> Result<(), Error> {
-        if std::mem::replace(&mut self.poisoned, true) {
+        if self.poisoned {
             return Err(Error::Poisoned);
         }
+        self.poisoned = true;
+
         // Pages are released only between transactions. A rollback reverts every free since the last release.
         self.freelist.release(&self.readers.pinned())
     }
@@ -106,6 +117,7 @@ impl Db {
         phase_done: &mut dyn FnMut(Phase),
     ) -> Result<Arc<Snapshot>, Error> {
         self.begin_commit()?;
+
         let txid = self.snapshot.meta.txid;
         debug_assert!(self.readers.pinned().contains(&txid), "the committed state is not pinned");
         if self.defragment_request.is_running() {
@@ -117,8 +129,11 @@ impl Db {
                 self.defragment_request.finish(defragmentation.error(self.snapshot.meta.hwm, &self.freelist));
             }
         }
+
         // The rollback of a step also reverts the change, which would be lost unless it is made again.
-        if let Some(change) = change.filter(|_| self.snapshot.meta.txid == txid) {
+        if let Some(change) = change
+            && self.snapshot.meta.txid == txid
+        {
             let pending_before = self.freelist.pending_pages();
             let mut tx = Tx::new(self.snapshot.clone(), &mut self.freelist);
             change(&mut tx)?;
@@ -128,6 +143,7 @@ impl Db {
             phase_done(Phase::Write);
             self.advance(&output, pending_before)?;
         }
+
         assert!(change.is_none() || self.snapshot.meta.txid == txid + 1, "not committed exactly once");
         self.poisoned = false;
         Ok(self.snapshot())
@@ -141,14 +157,17 @@ impl Db {
         assert!(meta.hwm * u64::from(meta.page_size) <= self.file_len);
         self.extend_map(meta.hwm * u64::from(meta.page_size))?;
         let pages = Pages::new(self.map.clone(), &meta, &self.readers);
+
         let changed =
             output.page_count() + output.early_pages + self.freelist.pending_pages() - pending_before;
-        let (turnover, unused) = (self.snapshot.turnover + changed, self.freelist.unused_pages());
+        let turnover = self.snapshot.turnover + changed;
+        let unused = self.freelist.unused_pages();
         let coverage = self.snapshot.coverage.after(&self.snapshot.pages, output);
         let mut snapshot = Snapshot::new(pages, meta, self.file.clone(), unused, turnover, coverage)?;
         snapshot.pending = self.freelist.pending_pages();
         snapshot.lent = self.lent_pages(meta.hwm).min(unused);
         self.snapshot = Arc::new(snapshot);
+
         self.release_cycle.count(changed * u64::from(meta.page_size));
         for range in self.release_cycle.advance(self.snapshot.size()) {
             self.map.advise_dont_need(range);

@@ -19,10 +19,13 @@ impl Db {
         &mut self,
         phase_done: &mut dyn FnMut(Phase),
     ) -> Result<Option<Arc<Snapshot>>, Error> {
-        self.defragment_request.is_running().then(|| self.commit(None, phase_done)).transpose()
+        if !self.defragment_request.is_running() {
+            return Ok(None);
+        }
+        self.commit(None, phase_done).map(Some)
     }
 
-    /// Plans to move no page unless there is space to move all. Half of the work would take space and release none.
+    /// Plans to move pages only if there is space to move all of them. Moving only some would take space and release none.
     /// Checksums are added only if both the quota and the disk have space for them.
     pub(super) fn plan_defragmentation(&self) -> Defragmentation {
         let hwm = self.snapshot.meta.hwm;
@@ -59,10 +62,14 @@ impl Db {
         phase_done: &mut dyn FnMut(Phase),
     ) -> Result<bool, Error> {
         let Meta { hwm, page_size, .. } = self.snapshot.meta;
-        let (page_size, pending_before) = (u64::from(page_size), self.freelist.pending_pages());
+        let page_size = u64::from(page_size);
+        let pending_before = self.freelist.pending_pages();
+
         let mut tx = Tx::new(self.snapshot.clone(), &mut self.freelist);
         tx.adds_checksums = defragmentation.adds_checksums || defragmentation.is_draining();
-        change.map(|change| change(&mut tx)).transpose()?;
+        if let Some(change) = change {
+            change(&mut tx)?;
+        }
         defragmentation.step(&mut tx)?;
         // `finish` may raise the high-water mark again, which would hide the pages that a rollback must restore.
         let truncated = Extent { start: tx.hwm, pages: hwm - tx.hwm };
@@ -80,6 +87,7 @@ impl Db {
             debug_assert_eq!(self.freelist.pending_pages(), pending_before, "pages in use stay freed");
             return Ok(defragmentation.give_up(disk::with_reserve(written_bytes)));
         };
+
         phase_done(Phase::Write);
         self.space.observe(size, free_bytes);
         self.advance(&output, pending_before)?;

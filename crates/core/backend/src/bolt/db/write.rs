@@ -29,7 +29,8 @@ impl Db {
         let written = self.write_file(output, stamp);
         match &written {
             Ok(_) => self.outline.committed(&self.snapshot, &output.meta),
-            // The outline cannot be rolled back, and its space may be enough. Other errors end all commits.
+            // The outline cannot be rolled back, so it is discarded. That may free enough space for another attempt. Other
+            // errors end all commits.
             Err(error) if error.is_disk_full() && self.outline.give_up(&self.snapshot) => {
                 return self.write_file(output, None);
             }
@@ -52,6 +53,7 @@ impl Db {
         if !pages.is_empty() {
             self.sync("sync the pages of the bolt file")?;
         }
+
         let mut image = meta.page(meta.slot());
         if let Some(stamp) = stamp {
             stamp.write(&*self.file, &mut image);
@@ -70,6 +72,7 @@ impl Db {
             let unchanged = Meta { txid: self.snapshot.meta.txid + 1, ..self.snapshot.meta };
             self.write_meta(unchanged.slot(), &unchanged.page(unchanged.slot()))?;
         }
+
         let page_size = u64::from(self.snapshot.meta.page_size);
         let needed = hwm * page_size;
         let grows = needed > self.file_len;
@@ -80,6 +83,7 @@ impl Db {
                 self.grow_file(needed)?;
             }
         }
+
         let mut yields = YieldBudget::default();
         for run in runs(pages, page_size) {
             yields.consume(run.iter().map(|(_, image)| image.len()).sum::<usize>() / page_size as usize);

@@ -48,7 +48,9 @@ impl Link {
             let (entries, trailer) = frame.split_last_chunk::<TRAILER_BYTES>()?;
             let end = self.end.checked_sub(self.len.into())?;
             let previous = Link { end, len: u32_at(trailer, 0)?, crc: u32_at(trailer, 4)? };
-            (crc32c::crc32c(frame) == std::mem::replace(self, previous).crc).then_some(entries)
+            let expected_crc = self.crc;
+            *self = previous;
+            (crc32c::crc32c(frame) == expected_crc).then_some(entries)
         };
         pop().ok_or_else(|| invalid("the outline is damaged or belongs to another database"))
     }
@@ -108,12 +110,15 @@ impl Stamp {
     pub(super) fn read(database: &dyn File, meta: &Meta) -> Option<Stamp> {
         let mut page = [0; STAMP_END];
         database.read_exact_at(&mut page, meta.slot() * u64::from(meta.page_size)).ok()?;
+
         let mut rest = &page[STAMP_START..];
         let magic = rest.get_u64_le();
         let [newer, older] =
             [(); 2].map(|()| Link { end: rest.get_u64_le(), len: rest.get_u32_le(), crc: rest.get_u32_le() });
-        let (older_hwm, unused_pages) = (rest.get_u64_le().min(meta.hwm), rest.get_u64_le());
+        let older_hwm = rest.get_u64_le().min(meta.hwm);
+        let unused_pages = rest.get_u64_le();
         let slot = rest.get_u32_le() as usize % 2;
+
         let is_valid = magic == MAGIC
             && rest.get_u32_le() == Stamp::checksum(database, &page[..STAMP_END - 4])
             && Meta::parse(&page) == Some(*meta);

@@ -16,6 +16,7 @@ use super::{OutlineOptions, invalid};
 use crate::bolt::Snapshot;
 use crate::bolt::check::PageSet;
 use crate::bolt::meta::{Meta, NO_FREELIST};
+use crate::bolt::page::META_PAGES;
 use crate::bolt::tx::TxOutput;
 use crate::yield_budget::YieldBudget;
 
@@ -91,15 +92,19 @@ impl Journal {
         if newer.end > self.newer_file().len()? || older.end > self.older_file().len()? {
             return Err(invalid("the outline is incomplete"));
         }
+
         let mut bytes = vec![0; (older.end + newer.end) as usize];
         let (first, second) = bytes.split_at_mut(older.end as usize);
         self.older_file().read_exact_at(first, 0)?;
         self.newer_file().read_exact_at(second, 0)?;
+
         let loaded = load::decode(bytes, &self.stamp, meta.hwm)?;
-        if meta.hwm - 2 - loaded.used.count() != unused_pages {
+        if meta.hwm - META_PAGES - loaded.used.count() != unused_pages {
             return Err(invalid("the outline and the database differ in their free pages"));
         }
-        (self.listed, self.live_bytes) = (loaded.listed, loaded.live_bytes);
+
+        self.listed = loaded.listed;
+        self.live_bytes = loaded.live_bytes;
         Ok((loaded.outline, loaded.used))
     }
 
@@ -118,10 +123,17 @@ impl Journal {
 
     /// Durably appends a transaction on `base`, whose pages must be sorted. Returns the stamp for its meta page.
     pub fn append(&mut self, base: &Snapshot, tx: &TxOutput) -> io::Result<Option<Stamp>> {
-        (self.txid, self.stamp.unused_pages) = (tx.meta.txid, tx.unused_pages);
-        let (start, frame_bytes) = (self.stamp.newer.end, self.options.frame_bytes as u64);
-        tx.freed.iter().try_for_each(|&id| self.push(Entry { id, pages: FREED, summaries: &[] }))?;
-        let (mut nodes, mut summaries) = (vec![NodeRef::root(tx.meta.root, Owner::RootBucket)], Vec::new());
+        self.txid = tx.meta.txid;
+        self.stamp.unused_pages = tx.unused_pages;
+        let start = self.stamp.newer.end;
+        let frame_bytes = self.options.frame_bytes as u64;
+
+        for &id in &tx.freed {
+            self.push(Entry { id, pages: FREED, summaries: &[] })?;
+        }
+
+        let mut nodes = vec![NodeRef::root(tx.meta.root, Owner::RootBucket)];
+        let mut summaries = Vec::new();
         let mut yields = YieldBudget::default();
         while let Some(node) = nodes.pop() {
             if let Ok(at) = tx.pages.binary_search_by_key(&node.id, |(id, _)| *id) {
@@ -132,13 +144,16 @@ impl Journal {
                 self.unsurveyed.insert(node);
             }
         }
+
         if self.stamp.older.end > 0 {
-            self.copy(frame_bytes + COPY_FACTOR * (self.stamp.newer.end + self.frame.len() as u64 - start))?;
-            if self.stamp.older.end == 0 && self.live_bytes * self.options.ratio_min / 2 > base.size_in_use()
-            {
+            let appended_bytes = self.stamp.newer.end + self.frame.len() as u64 - start;
+            self.copy(frame_bytes + COPY_FACTOR * appended_bytes)?;
+            let is_copied = self.stamp.older.end == 0;
+            if is_copied && self.live_bytes * self.options.ratio_min / 2 > base.size_in_use() {
                 return Err(invalid("the values have become too small for an outline"));
             }
         }
+
         self.survey(base, SURVEY_FRAMES * frame_bytes + tx.page_count() * u64::from(tx.meta.page_size))?;
         if !self.options.unsafe_no_sync {
             self.newer_file().sync()?;
@@ -148,7 +163,9 @@ impl Journal {
 
     /// Adds missing nodes of about `budget_bytes` from the tree, and ends the frame.
     pub fn survey(&mut self, base: &Snapshot, mut budget_bytes: u64) -> io::Result<()> {
-        let (mut children, mut summaries, mut yields) = (Vec::new(), Vec::new(), YieldBudget::default());
+        let mut children = Vec::new();
+        let mut summaries = Vec::new();
+        let mut yields = YieldBudget::default();
         while budget_bytes > 0
             && let Some(node) = self.unsurveyed.pop_first()
         {
@@ -169,6 +186,7 @@ impl Journal {
         let mut window = vec![0; budget_bytes.max(len.into()).min(end) as usize];
         let offset = end - window.len() as u64;
         self.older_file().read_exact_at(&mut window, offset)?;
+
         let mut rest = &window[..];
         while self.stamp.older.end > 0 && self.stamp.older.len as usize <= rest.len() {
             let mut entries = self.stamp.older.pop(&mut rest)?;
@@ -197,7 +215,8 @@ impl Journal {
         let bytes_max = self.live_bytes + self.live_bytes / 2 + self.options.frame_bytes as u64;
         if self.is_complete() && older.end == 0 && newer.end > bytes_max {
             self.stamp = Stamp { slot: 1 - slot, older: newer, older_hwm: meta.hwm, ..Stamp::default() };
-            (self.listed, self.live_bytes) = (PageSet::new(meta.hwm), 0);
+            self.listed = PageSet::new(meta.hwm);
+            self.live_bytes = 0;
         }
         Ok(())
     }

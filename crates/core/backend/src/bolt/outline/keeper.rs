@@ -1,5 +1,5 @@
-//! Decides when a database has an outline. No error of the outline reaches the caller: it is given up, and begun again
-//! later.
+//! Decides when a database has an outline. No error of the outline reaches the caller: the outline is discarded, and a
+//! new one is begun later.
 
 use std::io;
 use std::sync::Arc;
@@ -51,11 +51,14 @@ impl Keeper {
         let Some((options, stamp)) = self.options.as_ref().zip(Stamp::read(database, meta)) else {
             return Ok(None);
         };
+
         let opened = Journal::open(&*self.disk, options, meta, stamp);
         match opened.and_then(|mut journal| Ok((journal.load(meta)?, journal))) {
             Ok(((outline, used), journal)) => {
                 outline.check_last_commit(pages, meta.root, &used, options.summarize)?;
-                (self.journal, self.loaded, self.at_start) = (Some(journal), Some(outline), OutlineUse::Used);
+                self.journal = Some(journal);
+                self.loaded = Some(outline);
+                self.at_start = OutlineUse::Used;
                 Ok(Some(used))
             }
             Err(error) => {
@@ -70,6 +73,7 @@ impl Keeper {
         let Some(options) = self.options.as_ref().filter(|_| self.journal.is_none()) else { return };
         // Old files only take space.
         let _ = Journal::remove(&*self.disk, options);
+
         self.begin_if_due(base);
         self.loaded = self.attempt(base, |journal| {
             while !journal.is_complete() {
@@ -104,7 +108,8 @@ impl Keeper {
     /// Discards the outline. Returns whether there was one.
     pub fn give_up(&mut self, base: &Snapshot) -> bool {
         let (Some(options), Some(journal)) = (&self.options, self.journal.take()) else { return false };
-        (self.retry_at_bytes, self.is_stamped) = (base.turnover_bytes() + options.database_bytes_min, false);
+        self.retry_at_bytes = base.turnover_bytes() + options.database_bytes_min;
+        self.is_stamped = false;
         journal.discard();
         true
     }
@@ -122,6 +127,7 @@ impl Keeper {
         if base.size_in_use() < options.database_bytes_min || base.turnover_bytes() < self.retry_at_bytes {
             return;
         }
+
         self.retry_at_bytes = base.turnover_bytes() + options.database_bytes_min;
         if self.has_space(options.database_bytes_min / 2) && has_large_values(base, options).unwrap_or(false)
         {

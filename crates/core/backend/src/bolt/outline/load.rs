@@ -11,7 +11,7 @@ use super::invalid;
 use super::survey::{NodeRef, Owner};
 use crate::Error;
 use crate::bolt::check::PageSet;
-use crate::bolt::page::{PageId, u32_at};
+use crate::bolt::page::{META_PAGES, PageId, u32_at};
 use crate::bolt::snapshot::Pages;
 
 /// A record of the bucket `key` without its value.
@@ -62,7 +62,8 @@ impl Outline {
         used: &PageSet,
         summarize: Summarize,
     ) -> Result<(), Error> {
-        let (mut nodes, mut summaries) = (vec![NodeRef::root(root, Owner::RootBucket)], Vec::new());
+        let mut nodes = vec![NodeRef::root(root, Owner::RootBucket)];
+        let mut summaries = Vec::new();
         let mut visited = PageSet::new(pages.hwm);
         while let Some(node) = nodes.pop() {
             if !used.contains(node.id) || !visited.mark(node.id) {
@@ -99,8 +100,12 @@ pub(super) struct Loaded {
 
 /// Decodes `bytes`, which has the frames of the older file and then those of the newer one.
 pub(super) fn decode(bytes: Vec<u8>, stamp: &Stamp, hwm: PageId) -> io::Result<Loaded> {
-    let (mut rest, mut used, mut leaves) = (&bytes[..], PageSet::new(hwm), Vec::new());
-    let (last_txid, mut last_commit) = (frame_txid(&bytes), BTreeMap::new());
+    let last_txid = frame_txid(&bytes);
+    let mut rest = &bytes[..];
+    let mut used = PageSet::new(hwm);
+    let mut leaves = Vec::new();
+    let mut last_commit = BTreeMap::new();
+
     let mut read_file = |mut link: Link, listed: &mut PageSet| {
         let mut live_bytes = 0;
         while link.end > 0 {
@@ -109,25 +114,36 @@ pub(super) fn decode(bytes: Vec<u8>, stamp: &Stamp, hwm: PageId) -> io::Result<L
             let frame_end = rest.len() + entries.len();
             while !entries.is_empty() {
                 let entry = Entry::take(&mut entries)?;
-                if !listed.mark(entry.id) || !entry.is_node() {
+                let is_newest = listed.mark(entry.id);
+                if !is_newest || !entry.is_node() {
                     continue;
                 }
-                if entry.id < 2 || !(entry.id..entry.id + u64::from(entry.pages)).all(|page| used.mark(page))
-                {
+
+                let is_valid = entry.id >= META_PAGES
+                    && (entry.id..entry.id + u64::from(entry.pages)).all(|page| used.mark(page));
+                if !is_valid {
                     return Err(invalid("nodes of the outline overlap or exceed the database"));
                 }
+
                 live_bytes += entry.size();
                 let end = frame_end - entries.len();
-                last_commit.extend(is_last_commit.then(|| (entry.id, end - entry.summaries.len()..end)));
-                leaves.extend(sort_key(entry.summaries)?.map(|key| (key, end - entry.summaries.len()..end)));
+                let start = end - entry.summaries.len();
+                if is_last_commit {
+                    last_commit.insert(entry.id, start..end);
+                }
+                if let Some(key) = sort_key(entry.summaries)? {
+                    leaves.push((key, start..end));
+                }
             }
         }
         Ok(live_bytes)
     };
+
     let mut listed = PageSet::new(hwm);
     let live_bytes = read_file(stamp.newer, &mut listed)?;
     listed.limit(stamp.older_hwm);
     read_file(stamp.older, &mut listed.clone())?;
+
     let first_key = |range: &Range<usize>| Summary::take(&mut &bytes[range.clone()]).map(|first| first.key);
     leaves.sort_unstable_by(|a, b| a.0.cmp(&b.0).then_with(|| first_key(&a.1).cmp(&first_key(&b.1))));
     Ok(Loaded { outline: Outline { bytes, leaves, last_commit }, used, listed, live_bytes })

@@ -44,6 +44,7 @@ impl NodeRef {
         if self.owner == Owner::Freelist {
             return Ok(());
         }
+
         let page =
             Page::new(Header::parse(image).ok_or(Error::damaged(self.id, "page has no header"))?, image)?;
         page.check()?;
@@ -51,6 +52,7 @@ impl NodeRef {
         if page.leaf && self.owner == Owner::KeyBucket {
             return summarize_leaf(page, summarize, summaries);
         }
+
         for index in 0..page.count {
             if !page.leaf {
                 children.push(NodeRef { depth, id: page.branch_element(index)?.child, ..self });
@@ -77,6 +79,7 @@ fn summarize_leaf(page: Page<'_>, summarize: Summarize, out: &mut Vec<u8>) -> Re
         out.push(u8::try_from(element.key.len()).map_err(|_| malformed())?);
         out.extend_from_slice(element.key);
         out.put_u32_le(element.value.len() as u32);
+        // The length of the summary is filled in below.
         out.put_u32_le(0);
         let start = out.len();
         if element.flags & BUCKET != 0 || !summarize(element.value, out) {
@@ -91,7 +94,8 @@ fn summarize_leaf(page: Page<'_>, summarize: Summarize, out: &mut Vec<u8>) -> Re
 /// Returns whether evenly spread leaves are large enough, compared with their summaries.
 pub(super) fn has_large_values(snapshot: &Snapshot, options: &OutlineOptions) -> Result<bool, Error> {
     let Some(root) = snapshot.root(Bucket::Key) else { return Ok(false) };
-    let (mut summaries, mut leaf_bytes) = (Vec::new(), 0);
+    let mut summaries = Vec::new();
+    let mut leaf_bytes = 0;
     for mut position in 0..SAMPLES {
         let mut page = snapshot.pages.root_page(root)?;
         for _ in 0..DEPTH_MAX {
