@@ -16,6 +16,13 @@ pub struct BaselineFile {
     pub tolerance: fn(&str, u64) -> u64,
 }
 
+/// What happens with new counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BaselineAction {
+    Compare,
+    Replace,
+}
+
 pub struct Baseline {
     file: BaselineFile,
     compiler: String,
@@ -33,7 +40,15 @@ impl BaselineFile {
         PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(self.name)
     }
 
-    pub fn write(self, counted: &[(&str, u64)]) -> Result<()> {
+    /// Compares `counted` with the baseline, or makes it the new baseline.
+    pub fn submit(self, counted: &[(&str, u64)], action: BaselineAction) -> Result<()> {
+        match action {
+            BaselineAction::Compare => self.read()?.compare(counted),
+            BaselineAction::Replace => self.write(counted),
+        }
+    }
+
+    fn write(self, counted: &[(&str, u64)]) -> Result<()> {
         let mut text = format!("{}compiler {}\n", self.head, compiler());
         for (name, count) in counted {
             let _ = writeln!(text, "{name} {count}");
@@ -68,6 +83,7 @@ impl Baseline {
                 grown.push(format!("{name}: not in the baseline; add it with --bless"));
                 continue;
             };
+
             let tolerance = (self.file.tolerance)(name, *before);
             let percent = (*now as f64 / *before as f64 - 1.0) * 100.0;
             if *now > before + tolerance {
@@ -78,9 +94,11 @@ impl Baseline {
                 );
             }
         }
+
         if grown.is_empty() {
             return Ok(());
         }
+
         let compiler = compiler();
         if compiler != self.compiler {
             grown.push(format!("(the baseline was made with {}, this is {compiler})", self.compiler));

@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::time::{Duration, Instant};
 
 use crate::Result;
-use crate::options::Options;
+use crate::options::{Length, Options};
 use crate::scenario::settle;
 
 /// A sync that takes longer is a stall.
@@ -19,7 +19,7 @@ const WAIT_MAX: Duration = Duration::from_secs(30);
 /// Syncs the file system of the data, and waits until small syncs have been fast for a while.
 pub fn await_calm_disk(options: &Options) -> Result<()> {
     settle(&options.dir, Duration::ZERO)?;
-    if options.short {
+    if options.scale.length == Length::Short {
         return Ok(());
     }
 

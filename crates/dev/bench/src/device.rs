@@ -21,7 +21,8 @@ struct Counters {
 impl Counters {
     fn read(dir: &Path) -> Option<Counters> {
         let number = dir.metadata().ok()?.dev();
-        let (major, minor) = ((number >> 8) & 0xfff, (number & 0xff) | ((number >> 12) & 0xf_ff00));
+        let major = (number >> 8) & 0xfff;
+        let minor = (number & 0xff) | ((number >> 12) & 0xf_ff00);
         let device = Path::new("/sys/dev/block").join(format!("{major}:{minor}"));
         // The kernel counts flushes only for whole disks.
         let file = if device.join("partition").exists() { "../stat" } else { "stat" };

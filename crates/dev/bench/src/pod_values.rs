@@ -27,7 +27,8 @@ pub struct PodValues {
 
 impl PodValues {
     pub fn new(seed: u64) -> PodValues {
-        let (mut random, mut text) = (Rng::with_seed(seed), String::new());
+        let mut random = Rng::with_seed(seed);
+        let mut text = String::new();
         while text.len() < TEXT_BYTES {
             text += FIELDS[random.usize(..FIELDS.len())];
             text += &format!("{:016x}", random.u64(..));

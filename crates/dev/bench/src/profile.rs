@@ -123,12 +123,14 @@ fn component(stack: &[&str]) -> String {
         };
         return format!("kernel: {category}");
     }
+
     if first.contains("libc.so") {
         return "libc (memcpy, memcmp, locks)".into();
     }
     if first.starts_with("mi_") || first.starts_with("_mi_") {
         return "mimalloc".into();
     }
+
     let position = |name: &str| {
         first.match_indices(&format!("{name}::")).find_map(|(at, _)| {
             let before = first[..at].chars().next_back();

@@ -9,13 +9,19 @@ use benchmark::run_info::RunInfo;
 
 use crate::calm::await_calm_disk;
 use crate::member::Program;
-use crate::options::{Options, USAGE};
+use crate::options::{self, Mode, Options, Table};
 use crate::scenario::{Env, SCENARIOS, STAGES, Scenario};
-use crate::{Result, calls, certificates, floor, instructions, plot, profile, reference, results, scenario};
+use crate::{
+    Result, calls, certificates, floor, instructions, plot, profile, reference, results, scenario, update,
+};
+
+/// The position of Balsa among the servers of a report.
+const BALSA: usize = 0;
 
 /// Runs the program with its command line.
 pub fn main() -> ExitCode {
-    match Options::parse(std::env::args().skip(1)).and_then(|options| run(&options)) {
+    let args = Vec::from_iter(std::env::args_os().skip(1).map(|arg| arg.into_encoded_bytes().into()));
+    match Options::parse(&args).and_then(|options| run(&options)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("bench: {error}");
@@ -25,48 +31,56 @@ pub fn main() -> ExitCode {
 }
 
 fn run(options: &Options) -> Result<()> {
-    if options.help {
-        println!("{USAGE}");
-        return Ok(());
-    }
-    if let Some(path) = &options.path {
-        return instructions::run_library_path(path, options.times);
-    }
-    if options.instructions {
-        return instructions::run(options.balsa.clone(), options.bless);
-    }
-    if options.list {
-        for scenario in SCENARIOS {
-            println!("{:18} {}", scenario.name, scenario.description);
+    match &options.mode {
+        Mode::Help => {
+            print!("{}", options::help_page());
+            Ok(())
         }
-        return Ok(());
+        Mode::List => {
+            for scenario in SCENARIOS {
+                println!("{:18} {}", scenario.name, scenario.description);
+            }
+            Ok(())
+        }
+        Mode::Show(file) => {
+            let json: serde_json::Value = serde_json::from_slice(&std::fs::read(file)?)?;
+            show(options, &Report::read(&json)?)
+        }
+        Mode::Compare => with_certificates(|| compare(options)),
+        Mode::Profile(scenario) => with_certificates(|| profile(options, scenario)),
+        Mode::CountCalls(action) => with_certificates(|| calls::run(options, *action)),
+        Mode::CountUpdate(action) => with_certificates(|| update::run(options, *action)),
+        Mode::CountInstructions(action) => instructions::run(options, *action),
+        Mode::LibraryPath { name, times } => instructions::run_library_path(name, *times),
+    }
+}
+
+/// Creates the certificates for members and clients, and deletes them after `work`.
+fn with_certificates(work: impl FnOnce() -> Result<()>) -> Result<()> {
+    let dir = tempfile::Builder::new().prefix("balsa-bench-tls-").tempdir()?;
+    certificates::prepare(dir.path())?;
+    work()
+}
+
+/// Runs the selected scenarios on the servers, and prints the results.
+fn compare(options: &Options) -> Result<()> {
+    let mut servers = vec![("Balsa", options.servers.balsa()?)];
+    if let Some(other) = &options.servers.other {
+        servers.push((other.name.as_str(), other.binary()?));
     }
 
-    let tls_dir = tempfile::Builder::new().prefix("balsa-bench-tls-").tempdir()?;
-    certificates::prepare(tls_dir.path())?;
-    if options.calls {
-        return calls::run(options);
-    }
-    if options.update {
-        return crate::update::run(options);
-    }
-    if let Some(scenario) = &options.profile {
-        return profile(options, scenario);
-    }
-    if let Some(file) = &options.from {
-        return show(options, &Report::read(&serde_json::from_slice(&std::fs::read(file)?)?)?);
-    }
-
-    let binaries = binaries(options)?;
     let mut report = Report { info: RunInfo::now(&options.dir), ..Report::default() };
-    for (nth, binary) in binaries.iter().enumerate() {
-        let name = if nth == 0 { "Balsa" } else { &options.name };
-        report.servers.push(format!("{name} {}", reference::version(binary)?));
+    let mut binaries = Vec::new();
+    for (name, binary) in servers {
+        report.servers.push(format!("{name} {}", reference::version(&binary)?));
+        binaries.push(binary);
     }
-    let mut run = Run { options, binaries, report, failures: Failures::default() };
     // A file that cannot be written should not cost a measurement.
-    save(options, &run.report)?;
+    save(options, &report)?;
+
+    let mut run = Run { options, binaries, report, failures: Failures::default() };
     run.measure();
+
     let Run { report, failures, .. } = run;
     show(options, &report)?;
     match failures.first {
@@ -79,16 +93,23 @@ fn run(options: &Options) -> Result<()> {
 
 /// Prints a report, and writes the files requested by the options.
 fn show(options: &Options, report: &Report) -> Result<()> {
-    println!("{}\n", report.info);
-    let shown = if options.results { &results::excerpt(report) } else { report };
-    print!("{}", if options.markdown { shown.markdown() } else { shown.table() });
+    let table = match options.output.table {
+        Table::Text => report.table(),
+        Table::Markdown => report.markdown(),
+        Table::Results => results::excerpt(report).markdown(),
+    };
+    print!("{}\n\n{table}", report.info);
+
     save(options, report)?;
-    options.plots.as_deref().map_or(Ok(()), |dir| plot::write(report, dir))
+    if let Some(dir) = &options.output.plots {
+        plot::write(report, dir)?;
+    }
+    Ok(())
 }
 
 /// Writes the file of `--json`.
 fn save(options: &Options, report: &Report) -> Result<()> {
-    let Some(file) = &options.json else { return Ok(()) };
+    let Some(file) = &options.output.json else { return Ok(()) };
     Ok(std::fs::write(file, format!("{:#}\n", report.json()))
         .map_err(|e| format!("{}: {e}", file.display()))?)
 }
@@ -96,13 +117,15 @@ fn save(options: &Options, report: &Report) -> Result<()> {
 /// Runs one scenario on Balsa and prints a CPU profile.
 fn profile(options: &Options, name: &str) -> Result<()> {
     let scenario = SCENARIOS.iter().find(|scenario| scenario.name == name).ok_or("no such scenario")?;
-    let binary = options.balsa.clone().map_or_else(reference::balsa, Ok)?;
+    let binary = options.servers.balsa()?;
     let dir = tempfile::Builder::new().prefix("balsa-bench-").tempdir_in(&options.dir)?;
-    let program = program(&binary, &options.flags, dir.path());
+    let program = program(&binary, &options.servers.balsa_flags, dir.path());
     let mut env = Env::start(options, program, dir.path(), scenario.stage)?;
+
     let recording = profile::Recording::start(&env.pids())?;
     let figures = (scenario.run)(&mut env)?;
     let profile = recording.stop()?;
+
     let cpu = figures
         .iter()
         .find(|figure| figure.name == scenario::CPU_MICROS)
@@ -110,15 +133,6 @@ fn profile(options: &Options, name: &str) -> Result<()> {
     println!("{}\n\n{}, {} µs:\n", RunInfo::now(&options.dir), cpu.name, format_number(cpu.value));
     println!("{}", profile.markdown(cpu.value));
     env.stop()
-}
-
-/// Returns the binaries to measure, Balsa first.
-fn binaries(options: &Options) -> Result<Vec<PathBuf>> {
-    let mut binaries = vec![options.balsa.clone().map_or_else(reference::balsa, Ok)?];
-    if !options.alone {
-        binaries.push(options.other.clone().map_or_else(reference::other, Ok)?);
-    }
-    Ok(binaries)
 }
 
 fn program(binary: &Path, flags: &[String], dir: &Path) -> Program {
@@ -144,7 +158,9 @@ impl Run<'_> {
                 .map(|scenario| (scenario, self.options.for_scenario(scenario.name)))
                 .collect();
             for batch in chosen.chunk_by(|_, _| stage.is_shared()) {
-                (0..stage.rounds(self.options.rounds)).for_each(|round| self.measure_round(batch, round));
+                for round in 0..stage.rounds(self.options.scale.rounds) {
+                    self.measure_round(batch, round);
+                }
             }
         }
     }
@@ -155,10 +171,17 @@ impl Run<'_> {
                 self.record(batch[0].0.name, server, round, Err(error));
             }
         }
-        for (scenario, options) in batch.iter().filter(|(_, options)| options.floor) {
+
+        if self.options.has_floors {
+            self.measure_floors(batch, round);
+        }
+    }
+
+    fn measure_floors(&mut self, batch: &[(&Scenario, Options)], round: usize) {
+        for (scenario, options) in batch {
             let mut samples = self.report.samples.iter();
             let sample = samples.find(|sample| {
-                sample.scenario == scenario.name && sample.server == 0 && sample.round == round
+                sample.scenario == scenario.name && sample.server == BALSA && sample.round == round
             });
             let of_balsa = sample.map(|sample| sample.figures.clone()).unwrap_or_default();
             if let Some(result) = floor::measure(scenario.name, options, &of_balsa) {
@@ -171,31 +194,37 @@ impl Run<'_> {
     fn measure_server(&mut self, batch: &[(&Scenario, Options)], server: usize, round: usize) -> Result<()> {
         let Some((first, options)) = batch.first() else { return Ok(()) };
         await_calm_disk(options)?;
+
         let dir = tempfile::Builder::new().prefix("balsa-bench-").tempdir_in(&options.dir)?;
-        let flags = if server == 0 { &options.flags[..] } else { &[] };
+        let flags = if server == BALSA { &options.servers.balsa_flags[..] } else { &[] };
         let program = program(&self.binaries[server], flags, dir.path());
         let mut env = Env::start(options, program, dir.path(), first.stage)?;
+
         for (nth, (scenario, options)) in batch.iter().enumerate() {
             env.options = options;
             let result = (scenario.run)(&mut env);
             let has_failed = result.is_err();
             self.record(scenario.name, server, round, result);
+
             if let Some(first) = &env.failures.first {
                 eprintln!("{}: {} calls failed; the first: {first}", scenario.name, env.failures.count);
             }
             self.failures.merge(std::mem::take(&mut env.failures));
+
             if has_failed {
                 drop((env, dir));
                 return self.measure_server(&batch[nth + 1..], server, round);
             }
         }
+
         // Go etcd may wait for seconds to hand over the leadership, and nothing is measured any more.
-        if server == 0 { env.stop() } else { Ok(()) }
+        if server == BALSA { env.stop() } else { Ok(()) }
     }
 
     fn record(&mut self, scenario: &'static str, server: usize, round: usize, result: Result<Vec<Figure>>) {
         let name = self.report.servers.get(server).map_or("floor", String::as_str);
         let label = format!("round {} {name} {scenario}", round + 1);
+
         let saved = result.and_then(|figures| {
             if let Some(figure) = figures.first() {
                 eprintln!("{label}: {}: {}", figure.name, format_number(figure.value));

@@ -14,12 +14,12 @@ use std::path::{Path, PathBuf};
 use benchmark::wire::Client;
 use proto::etcdserverpb::MoveLeaderRequest;
 
-use crate::baseline::BaselineFile;
+use crate::baseline::{BaselineAction, BaselineFile};
 use crate::calls::load::Load;
 use crate::instructions::{self, server};
 use crate::member::{Member, Program};
 use crate::options::Options;
-use crate::{Result, certificates, reference};
+use crate::{Result, certificates};
 
 const MEMBERS: usize = 3;
 /// The first member is not counted, because it answers a varying number of health checks until there is a leader.
@@ -44,9 +44,9 @@ fn tolerance(name: &str, _before: u64) -> u64 {
 }
 
 /// Counts, and compares with the baseline or updates it. The certificates must have been prepared.
-pub fn run(options: &Options) -> Result<()> {
+pub fn run(options: &Options, action: BaselineAction) -> Result<()> {
     instructions::require_valgrind()?;
-    let binary = options.balsa.clone().map_or_else(reference::balsa, Ok)?;
+    let binary = options.servers.balsa()?;
     certificates::set_enabled(true);
 
     let [lookups, allocations] = per_100_updates(&binary, Tool::Callgrind)?[..] else {
@@ -70,7 +70,7 @@ pub fn run(options: &Options) -> Result<()> {
         ("leader-allocations", allocations.leader),
         ("follower-allocations", allocations.follower),
     ];
-    if options.bless { BASELINE.write(&counted) } else { BASELINE.read()?.compare(&counted) }
+    BASELINE.submit(&counted, action)
 }
 
 #[derive(Clone, Copy)]
@@ -124,7 +124,8 @@ fn is_allocation(function: &str) -> bool {
 
 /// Returns the number of calls of some functions in the output of callgrind. Calls within mimalloc do not count.
 fn calls_of(profile: &str, is_counted: fn(&str) -> bool) -> u64 {
-    let (mut is_in_allocator, mut callee) = (false, "");
+    let mut is_in_allocator = false;
+    let mut callee = "";
     let mut count = 0;
     for line in profile.lines() {
         if let Some(name) = line.strip_prefix("fn=") {

@@ -20,10 +20,10 @@
 pub mod load;
 mod trace;
 
-use crate::baseline::BaselineFile;
+use crate::baseline::{BaselineAction, BaselineFile};
 use crate::member::{Member, Program};
 use crate::options::Options;
-use crate::{Result, certificates, reference};
+use crate::{Result, certificates};
 use load::Load;
 use trace::{Counts, Kind};
 
@@ -45,7 +45,7 @@ fn tolerance(name: &str, before: u64) -> u64 {
 }
 
 /// Counts the calls and compares them with the baseline, or updates it. The certificates must have been prepared.
-pub fn run(options: &Options) -> Result<()> {
+pub fn run(options: &Options, action: BaselineAction) -> Result<()> {
     let counts = measure(options)?;
 
     let mut counted = Vec::new();
@@ -58,14 +58,14 @@ pub fn run(options: &Options) -> Result<()> {
         println!("{name:20} {:7.3}", *calls as f64 / WRITES as f64);
     }
 
-    if options.bless { BASELINE.write(&counted) } else { BASELINE.read()?.compare(&counted) }
+    BASELINE.submit(&counted, action)
 }
 
 fn measure(options: &Options) -> Result<Counts> {
     if !cluster::process::is_installed("strace") {
         return Err("strace is needed to count system calls: apt-get install strace".into());
     }
-    let binary = options.balsa.clone().map_or_else(reference::balsa, Ok)?;
+    let binary = options.servers.balsa()?;
     let data = tempfile::Builder::new().prefix("balsa-bench-").tempdir_in(&options.dir)?;
     let traces = tempfile::Builder::new().prefix("balsa-calls-").tempdir()?;
 

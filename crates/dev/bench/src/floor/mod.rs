@@ -83,8 +83,11 @@ fn quiet_puts(options: &Options) -> Result<Vec<Figure>> {
 /// Sends writes to three replicas in turn. The event of a write also serves as its response.
 fn replicated_writes(options: &Options) -> Result<Vec<Figure>> {
     let writes = options.scaled(3_000);
-    let ((to_first, from_first), (to_second, from_second)) = (Link::pair()?, Link::pair()?);
-    let (mut clients, mut threads) = (Vec::new(), Vec::new());
+    let (to_first, from_first) = Link::pair()?;
+    let (to_second, from_second) = Link::pair()?;
+
+    let mut clients = Vec::new();
+    let mut threads = Vec::new();
     for peers in [vec![to_first, to_second], vec![from_first], vec![from_second]] {
         let (near, far) = Link::pair()?;
         let replica = Replica::new(far, peers, Log::create(&options.dir, writes)?);
@@ -92,6 +95,7 @@ fn replicated_writes(options: &Options) -> Result<Vec<Figure>> {
         threads.push(std::thread::spawn(move || replica.run()));
     }
     settle(&options.dir, Duration::ZERO)?;
+
     let mut latency = histogram()?;
     // Only one write is in progress, so it is timed from its real start. A stall would otherwise count many times.
     let sent = schedule(writes, 200).try_for_each(|_| {
@@ -102,12 +106,14 @@ fn replicated_writes(options: &Options) -> Result<Vec<Figure>> {
         latency.saturating_record(start.elapsed().as_nanos() as u64);
         clients[1..].iter_mut().try_for_each(|client| client.receive().map(drop))
     });
+
     drop(clients);
     let mut cpu = Duration::ZERO;
     for thread in threads {
         cpu += thread.join().map_err(|_| "the thread of a replica failed")??;
     }
     sent?;
+
     Ok(vec![
         Figure::less(CPU_MICROS, micros(cpu) / writes as f64),
         Figure::less("write, p50, ms", quantile_ms(&latency, 0.5)),

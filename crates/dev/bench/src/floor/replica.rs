@@ -98,7 +98,8 @@ impl Replica {
     }
 
     fn step(&mut self) -> Result<()> {
-        let (from, is_leader) = (self.wait_readable()?, self.links.len() == 3);
+        let from = self.wait_readable()?;
+        let is_leader = self.links.len() == 3;
         match self.links[from].receive()? {
             Message::Propose if is_leader => {
                 self.send_to_peers(Message::Append)?;

@@ -71,6 +71,7 @@ pub fn range(times: u64) -> Result<()> {
         apply_entry(&mut store, index, put)?;
     }
     store.commit()?;
+
     let reader = store.reader();
     let queries: Vec<RangeQuery> = (0..KEY_COUNT).map(|n| RangeQuery::key(KEYS.key(n))).collect();
     for nth in 0..times {
@@ -87,11 +88,13 @@ pub fn event(times: u64) -> Result<()> {
     let dir = super::scratch()?;
     let store = open_store(dir.path())?;
     let reader = store.reader();
+
     let mut hub = WatchHub::new(1);
     for watcher in 0..WATCHERS {
         let spec = WatchSpec { key: KEYS.key(0), end: KEYS.end(), ..WatchSpec::default() };
         hub.add(StreamId(watcher % STREAMS), spec, 1).map_err(|refusal| refusal.reason().to_owned())?;
     }
+
     let record = request::value(VALUE_BYTES);
     let mut sent = 0;
     for nth in 0..times / WATCHERS {
@@ -115,6 +118,7 @@ pub fn event(times: u64) -> Result<()> {
             }
         }
     }
+
     if sent == times { Ok(()) } else { Err(format!("{sent} of {times} events were sent").into()) }
 }
 
@@ -123,6 +127,7 @@ pub fn entry(times: u64) -> Result<()> {
     let metadata = codec::encode_metadata(MEMBER, CLUSTER);
     let mut wal = Wal::create(Arc::new(OsDisk), &dir.path().join("wal"), &metadata, wal::Options::default())?;
     let puts = puts();
+
     for batch in 0..times / BATCH {
         let index = |nth: u64| batch * BATCH + nth + 1;
         let entry = |nth| Entry {
@@ -152,14 +157,17 @@ pub fn proposal(times: u64) -> Result<()> {
         ..RestoredState::default()
     };
     let mut node = Node::new(Config::new(MEMBER, 1), restored)?;
+
     let mut applied = process_output(&mut node, &change);
-    let (before, puts) = (applied, puts());
+    let before = applied;
+    let puts = puts();
     for nth in 0..times {
         node.step(Input::Propose(Proposal { id: nth + 1, data: nth_wrapping(&puts, nth).clone() }));
         if (nth + 1) % BATCH == 0 {
             applied = process_output(&mut node, &change).max(applied);
         }
     }
+
     let expected = before + times / BATCH * BATCH;
     if applied == expected { Ok(()) } else { Err(format!("applied {applied}, not {expected}").into()) }
 }
@@ -198,12 +206,16 @@ pub fn call(times: u64) -> Result<()> {
         requests_bytes: 128 << 20,
     };
     let mut connection = Connection::new(limits);
-    let (mut encoder, mut input, mut events) = (hpack::Encoder::default(), BytesMut::new(), Vec::new());
+
+    let mut encoder = hpack::Encoder::default();
+    let mut input = BytesMut::new();
+    let mut events = Vec::new();
     push_preface(&mut input);
     let (head, trailers) = response_headers();
     let response = Bytes::from_static(&[0; 30]);
     let mut request = Vec::new();
     request::put(KEYS.key(0), &request::value(VALUE_BYTES), &mut request);
+
     for nth in 0..times {
         push_call(&mut encoder, 2 * nth as u32 + 1, &request, &mut input);
         connection.receive(&mut input, &mut events)?;
@@ -216,6 +228,7 @@ pub fn call(times: u64) -> Result<()> {
         }
         send(&mut connection);
     }
+
     if connection.streams() == 0 { Ok(()) } else { Err("a call is not completed".into()) }
 }
 
@@ -228,7 +241,8 @@ fn push_preface(out: &mut BytesMut) {
 }
 
 fn push_call(encoder: &mut hpack::Encoder, stream: u32, message: &[u8], out: &mut BytesMut) {
-    let (mut block, mut bytes) = (Vec::with_capacity(256), Vec::with_capacity(512));
+    let mut block = Vec::with_capacity(256);
+    let mut bytes = Vec::with_capacity(512);
     encoder.call(request::PUT, "127.0.0.1:2379", &mut block);
     frame::push(&mut bytes, frame::kind::HEADERS, frame::flag::END_HEADERS, stream, &[&block]);
     let length = (message.len() as u32).to_be_bytes();
@@ -238,7 +252,8 @@ fn push_call(encoder: &mut hpack::Encoder, stream: u32, message: &[u8], out: &mu
 }
 
 fn response_headers() -> (Bytes, Bytes) {
-    let (mut head, mut trailers) = (BytesMut::new(), BytesMut::new());
+    let mut head = BytesMut::new();
+    let mut trailers = BytesMut::new();
     http2::hpack::put_status(&mut head, 200);
     http2::hpack::put_literal(&mut head, b"content-type", b"application/grpc");
     http2::hpack::put_literal(&mut trailers, b"grpc-status", b"0");

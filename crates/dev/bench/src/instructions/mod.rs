@@ -8,11 +8,12 @@ mod library;
 pub mod server;
 
 use std::ffi::OsString;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::baseline::BaselineFile;
-use crate::{Result, reference};
+use crate::Result;
+use crate::baseline::{BaselineAction, BaselineFile};
+use crate::options::Options;
 
 pub const BASELINE: BaselineFile = BaselineFile {
     name: "instructions.txt",
@@ -65,26 +66,26 @@ pub fn run_library_path(name: &str, times: u64) -> Result<()> {
 }
 
 /// Counts all paths and compares them with the baseline, or updates it.
-pub fn run(balsa: Option<PathBuf>, bless: bool) -> Result<()> {
+pub fn run(options: &Options, action: BaselineAction) -> Result<()> {
     require_valgrind()?;
+
     let mut counted = Vec::new();
     let mut record = |name, description, count| {
         eprintln!("{name:14} {count:>9}  {description}");
         counted.push((name, count));
     };
     for path in LIBRARY_PATHS {
-        record(
-            path.name,
-            path.description,
-            per_operation(path.times, 1, |times| count_library_path(path, times))?,
-        );
+        let count = |times| count_library_path(path, times);
+        record(path.name, path.description, per_operation(path.times, 1, count)?);
     }
-    let etcd = balsa.map_or_else(reference::balsa, Ok)?;
+
+    let etcd = options.servers.balsa()?;
     for path in server::PATHS {
         let count = |times| server::count(path, &etcd, times);
         record(path.name, path.description, per_operation(path.times, SERVER_RUNS, count)?);
     }
-    if bless { BASELINE.write(&counted) } else { BASELINE.read()?.compare(&counted) }
+
+    BASELINE.submit(&counted, action)
 }
 
 pub fn require_valgrind() -> Result<()> {

@@ -24,6 +24,7 @@ pub fn latencies(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     let dir = tempfile::tempdir()?;
     let (_server, target) = start(env, dir.path())?;
     let mut socket = Socket::connect(&target, Protocol::Http1)?;
+
     let mut latencies = [histogram()?, histogram()?, histogram()?];
     for nth in 0..env.options.scaled(100) {
         let object =
@@ -39,6 +40,7 @@ pub fn latencies(env: &mut Env<'_>) -> Result<Vec<Figure>> {
             latency.saturating_record(start.elapsed().as_nanos() as u64);
         }
     }
+
     let names = [
         ["create, p50, ms", "create, p90, ms"],
         ["get, p50, ms", "get, p90, ms"],
@@ -56,10 +58,13 @@ fn start(env: &Env<'_>, dir: &Path) -> Result<(Process, Target)> {
             format!("{PROGRAM} is not on the PATH; install kubernetes-server from conda-forge").into()
         );
     }
+
     certificates::create(dir)?;
     std::fs::write(dir.join("tokens"), "bench,admin,1,system:masters\n")?;
     let endpoints: Vec<_> = env.members().map(|member| format!("http://127.0.0.1:{}", member.port)).collect();
-    let (port, mut command) = (free_port(), process::command(PROGRAM));
+
+    let port = free_port();
+    let mut command = process::command(PROGRAM);
     command.current_dir(dir).args([
         &format!("--etcd-servers={}", endpoints.join(",")),
         &format!("--secure-port={port}"),
@@ -74,6 +79,7 @@ fn start(env: &Env<'_>, dir: &Path) -> Result<(Process, Target)> {
         "--token-auth-file=tokens",
     ]);
     let mut server = Process::spawn_logged(&mut command, &dir.join("log"))?;
+
     let files = tls::ClientFiles { ca_file: dir.join("ca.crt").display().to_string(), ..Default::default() };
     let target = Target { encryption: Some(Arc::new(Encryption::new(&files)?)), ..port.into() };
     server.wait_until(PROGRAM, START_MAX, |_| {
@@ -81,6 +87,7 @@ fn start(env: &Env<'_>, dir: &Path) -> Result<(Process, Target)> {
             ["/readyz", NAMESPACE].iter().all(|path| call(&mut socket, "GET", path, "").is_ok())
         })
     })?;
+
     std::thread::sleep(SETTLE_TIME);
     Ok((server, target))
 }

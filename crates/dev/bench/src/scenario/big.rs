@@ -18,7 +18,8 @@ pub fn ensure_keys(env: &mut Env<'_>) -> Result<()> {
     if std::mem::replace(&mut env.has_big_keys, true) {
         return Ok(());
     }
-    let (keys, value) = (env.options.keys, request::value(VALUE_BYTES));
+    let keys = env.options.scale.keys;
+    let value = request::value(VALUE_BYTES);
     let spec = LoadSpec { connections: 20, clients: 40, ..many_clients(request::TXN, 1) };
     let mut load = ClosedLoop::open(env.member.port, spec)?;
     for _ in 0..VERSIONS {

@@ -43,7 +43,8 @@ pub fn get_all(env: &mut Env<'_>) -> Result<Vec<Figure>> {
 pub fn large_values(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     find_leader(env)?;
     let spec = LoadSpec { clients: LARGE_CLIENTS, ..one_client(request::PUT, 1) };
-    let (mut random, value) = (Rng::with_seed(1), request::value(LARGE_VALUE_BYTES));
+    let mut random = Rng::with_seed(1);
+    let value = request::value(LARGE_VALUE_BYTES);
     let measured = env.measure(spec, env.options.scaled(LARGE_PUTS), &mut |_, _, out| {
         request::put(request::random_key(&mut random), &value, out)
     })?;
@@ -55,7 +56,10 @@ pub fn large_values(env: &mut Env<'_>) -> Result<Vec<Figure>> {
 
 pub fn distant(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     find_leader(env)?;
-    let (leader, follower, operations) = (env.member.port, env.followers[0].port, env.options.scaled(30));
+    let leader = env.member.port;
+    let follower = env.followers[0].port;
+    let operations = env.options.scaled(30);
+
     let mut figures = Vec::new();
     for (name, port, method, clients) in [
         ("put at the leader, p50, ms", leader, request::PUT, 1),
@@ -71,6 +75,7 @@ pub fn distant(env: &mut Env<'_>) -> Result<Vec<Figure>> {
                 _ => request::get(GET.key(0), false, out),
             })
         };
+
         let mut latency = benchmark::load::histogram()?;
         std::thread::scope(|scope| -> Result<()> {
             let threads: Vec<_> = (0..clients)
@@ -83,6 +88,7 @@ pub fn distant(env: &mut Env<'_>) -> Result<Vec<Figure>> {
             }
             Ok(())
         })?;
+
         figures.push(Figure::less(name, quantile_ms(&latency, 0.5)));
     }
     Ok(figures)
@@ -92,7 +98,8 @@ fn put(env: &mut Env<'_>, spec: LoadSpec, operations: u64, to_all: bool) -> Resu
     find_leader(env)?;
     // Different keys for each scenario, so that none overwrites those of another.
     let seed = spec.clients as u64 | u64::from(to_all) << 32;
-    let (mut random, value) = (Rng::with_seed(seed), request::value(VALUE_BYTES));
+    let mut random = Rng::with_seed(seed);
+    let value = request::value(VALUE_BYTES);
     measure(env, spec, operations, to_all, &mut |_, _, out| {
         request::put(request::random_key(&mut random), &value, out)
     })

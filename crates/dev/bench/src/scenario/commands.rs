@@ -163,7 +163,8 @@ fn time_commands(env: &mut Env<'_>, keys: usize, values: &Values) -> Result<Vec<
 
 /// Writes keys of uneven sizes, and some of them again. Returns the first revision of those updates, and the last one.
 fn fill(port: u16, keys: usize, values: &Values) -> Result<[i64; 2]> {
-    let (mut client, mut random) = (Client::connect(port, 1, true)?, Rng::with_seed(1));
+    let mut client = Client::connect(port, 1, true)?;
+    let mut random = Rng::with_seed(1);
     let mut write = |numbers: std::ops::Range<usize>| -> Result<i64> {
         let put = |number: usize| {
             // Most values are short, and a few have kilobytes.
@@ -181,10 +182,12 @@ fn fill(port: u16, keys: usize, values: &Values) -> Result<[i64; 2]> {
         let txn = TxnRequest { success: numbers.map(put).collect(), ..TxnRequest::default() };
         request::revision(TxnResponse::decode(&*client.unary(request::TXN, &txn)?)?.header)
     };
+
     let mut write_all = |count: usize| {
         (0..count).step_by(PUTS_PER_TXN).try_fold(0, |_, first| write(first..count.min(first + PUTS_PER_TXN)))
     };
     let revisions = [write_all(keys)? + 1, write_all(keys.min(UPDATES_MAX))? + 1];
+
     client.unary(
         request::PUT,
         &PutRequest { key: "/r/end".into(), value: END[0].into(), ..PutRequest::default() },
@@ -260,7 +263,8 @@ impl Shell {
 
 /// Reads an output to its end, or with `is_endless` to [`END`]. Returns its last bytes, and whether they have that text.
 fn drain(output: &mut impl Read, is_endless: bool) -> Result<(Vec<u8>, bool)> {
-    let (mut buffer, mut tail) = (vec![0; 1 << 20], Vec::new());
+    let mut buffer = vec![0; 1 << 20];
+    let mut tail = Vec::new();
     loop {
         let len = output.read(&mut buffer)?;
         tail.extend(&buffer[len.saturating_sub(TAIL_BYTES)..len]);

@@ -71,24 +71,31 @@ type Fault = fn(&mut Member) -> Result<()>;
 
 /// Returns the outages of `rounds` faults, and the number of acknowledged writes.
 fn fail_over(env: &mut Env<'_>, prefix: &str, rounds: u64, fault: Fault) -> Result<(Histogram<u64>, usize)> {
-    let (mut outages, mut acknowledged, mut random) = (histogram()?, Acknowledged::new(), Rng::with_seed(1));
+    let mut outages = histogram()?;
+    let mut acknowledged = Acknowledged::new();
+    let mut random = Rng::with_seed(1);
     let (at_leader, acknowledged_by_leaders) = mpsc::channel();
+
     for round in 0..env.options.scaled(rounds) {
         cluster::find_leader(env)?;
         let mut probes = Probes::open(&env.followers, format!("{prefix}{round}/probe/"))?;
-        let (leader, keys) = (Client::connect(env.member.port, 1, true)?, format!("{prefix}{round}/leader/"));
+        let leader = Client::connect(env.member.port, 1, true)?;
+        let keys = format!("{prefix}{round}/leader/");
         // Nobody waits for this thread, because its last put to a lost leader may only end with a timeout.
         let at_leader = at_leader.clone();
         std::thread::spawn(move || put_until_error(leader, &keys, &at_leader));
+
         let outage =
             probes.measure_outage(&mut env.member, fault, Duration::from_millis(random.u64(LOAD_MS)))?;
         outages.saturating_record(outage.as_nanos() as u64);
+
         env.member.kill()?;
         acknowledged.extend(probes.acknowledged);
         env.member.restart()?;
         // The health check includes a linearizable read, so a healthy member has caught up.
         env.member.wait_healthy()?;
     }
+
     acknowledged.extend(acknowledged_by_leaders.try_iter());
     for member in env.members() {
         verify(&acknowledged, &stored(member)?)?;
@@ -137,7 +144,9 @@ impl Probes {
         while start.elapsed() < delay {
             self.step()?;
         }
-        let (failed, first) = (Instant::now(), self.sent);
+
+        let failed = Instant::now();
+        let first = self.sent;
         fault(leader)?;
         while self.step()?.is_none_or(|number| number < first) {
             if failed.elapsed() > OUTAGE_MAX {
@@ -152,9 +161,12 @@ impl Probes {
         if self.due <= Instant::now() {
             let request = put(&self.prefix, self.sent).encode_to_vec();
             self.client.call(self.sent as usize, request::PUT, self.sent, &request, true);
-            (self.sent, self.due) = (self.sent + 1, Instant::now() + PROBE_INTERVAL);
+            self.sent += 1;
+            self.due = Instant::now() + PROBE_INTERVAL;
         }
-        let (mut events, mut latest) = (Vec::new(), None);
+
+        let mut events = Vec::new();
+        let mut latest = None;
         self.client.poll_until(self.due, &mut events)?;
         for event in events {
             // Errors are expected, and leave open whether the put is applied.

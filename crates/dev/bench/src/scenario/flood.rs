@@ -29,18 +29,19 @@ pub fn writes(env: &mut Env<'_>) -> Result<Vec<Figure>> {
 }
 
 pub fn ranges(env: &mut Env<'_>) -> Result<Vec<Figure>> {
-    let (value, mut message) = (request::value(1000), Vec::new());
+    let value = request::value(1000);
+    let mut message = Vec::new();
     let filled = ClosedLoop::open(env.member.port, many_clients(request::PUT, 1))?
         .run(env.options.scaled(LISTED_KEYS), &mut |number, _, out| {
             request::put(WILD.key(number), &value, out)
         })?;
     env.failures.merge(filled.failures);
+
     // The fill must not be what `top` sees.
     std::thread::sleep(Duration::from_millis(env.options.scaled(6000)));
-    request::push(
-        &RangeRequest { key: WILD.key(0), range_end: WILD.end(), ..Default::default() },
-        &mut message,
-    );
+
+    let all_keys = RangeRequest { key: WILD.key(0), range_end: WILD.end(), ..Default::default() };
+    request::push(&all_keys, &mut message);
     measure(env, request::RANGE, message)
 }
 
@@ -60,14 +61,20 @@ impl Operations for Flood {
     }
 
     fn complete(&mut self, _: u32, _: Instant, result: std::result::Result<(), String>) {
-        *if result.is_ok() { &mut self.served } else { &mut self.failed } += 1;
+        match result {
+            Ok(()) => self.served += 1,
+            Err(_) => self.failed += 1,
+        }
     }
 }
 
 fn measure(env: &mut Env<'_>, method: &'static str, message: Vec<u8>) -> Result<Vec<Figure>> {
     cluster::find_leader(env)?;
-    let (port, duration) = (env.member.port, Duration::from_millis(env.options.scaled(DURATION_MS)));
-    let (mut flood, mut named) = (Flood { method, message, end: Instant::now(), served: 0, failed: 0 }, None);
+
+    let port = env.member.port;
+    let duration = Duration::from_millis(env.options.scaled(DURATION_MS));
+    let mut flood = Flood { method, message, end: Instant::now(), served: 0, failed: 0 };
+    let mut named = None;
     let work = || {
         let spec = LoadSpec { connections: CONNECTIONS, clients: CONNECTIONS, ..many_clients(method, 1) };
         let mut clients = ClosedLoop::open(port, spec)?;
@@ -77,9 +84,11 @@ fn measure(env: &mut Env<'_>, method: &'static str, message: Vec<u8>) -> Result<
             clients.drive(&mut flood, RateLimiter::new(0))
         })
     };
+
     let value = request::value(256);
     let next = &mut |number, out: &mut Vec<u8>| request::put(QUIET.key(number), &value, out);
     let quiet = stalls::put_during(env, Timing::SHORT, QUIET_PUTS_PER_SECOND, next, work)?;
+
     let mut figures = vec![
         Figure::less("quiet client: p50, ms", quantile_ms(&quiet.puts.latency, 0.5)),
         Figure::less("quiet client: p99, ms", quantile_ms(&quiet.puts.latency, 0.99)),
@@ -100,7 +109,8 @@ struct LoadResponse {
 
 /// Returns when the flooded prefix is the heaviest, or `None` if the member does not report that.
 fn time_until_named(port: u16) -> Option<Duration> {
-    let (start, mut client) = (Instant::now(), Client::connect(port, 1, true).ok()?);
+    let start = Instant::now();
+    let mut client = Client::connect(port, 1, true).ok()?;
     while start.elapsed() < Duration::from_millis(DURATION_MS) {
         let response = client.unary_bytes(request::STATUS, LOAD_REQUEST).ok()?;
         let response: LoadResponse = prost::Message::decode(&response[..]).ok()?;

@@ -16,7 +16,8 @@ const CLIENTS: usize = 100;
 const RANGE_KEYS: u64 = 100;
 
 pub fn put(env: &mut Env<'_>) -> Result<Vec<Figure>> {
-    let (mut random, value) = (Rng::with_seed(CLIENTS as u64), STANDARD.encode(request::value(VALUE_BYTES)));
+    let mut random = Rng::with_seed(CLIENTS as u64);
+    let value = STANDARD.encode(request::value(VALUE_BYTES));
     measure(env, "/v3/kv/put", 50_000, check_put, || {
         format!(r#"{{"key":"{}","value":"{value}"}}"#, STANDARD.encode(request::random_key(&mut random)))
     })

@@ -22,21 +22,28 @@ const COMPACTIONS: u32 = 3;
 /// Runs the workload at a fixed rate, or with 0 at the highest rate.
 pub fn at_rate(env: &mut Env<'_>, writes_per_second: u64) -> Result<Vec<Figure>> {
     let duration = Duration::from_secs(env.options.scaled(SECONDS));
-    let (list_interval, compaction_interval) = (Duration::from_secs(1), duration / COMPACTIONS);
+    let list_interval = Duration::from_secs(1);
+    let compaction_interval = duration / COMPACTIONS;
     let schedule = Schedule { writes_per_second, duration, list_interval, compaction_interval };
     let targets: Vec<Target> = env.members().map(|member| member.port.into()).collect();
-    let (mut warm_up, mut latencies) = (Latencies::new()?, Latencies::new()?);
+
+    let mut warm_up = Latencies::new()?;
+    let mut latencies = Latencies::new()?;
     let objects = Objects::new("/registry/", KEYS, VALUE_BYTES);
     let mut workload = Workload::start(&targets, objects, Release::Current, &warm_up)?;
     workload.run(Schedule { duration: duration / 10, ..schedule }, &mut warm_up)?;
     std::thread::sleep(DEFERRED_WORK_TIME);
 
-    let (switches_before, cost_before, own_cpu_before) = (context_switches(env)?, env.cost()?, own_cpu()?);
+    let switches_before = context_switches(env)?;
+    let cost_before = env.cost()?;
+    let own_cpu_before = own_cpu()?;
     let start = Instant::now();
     workload.run(schedule, &mut latencies)?;
     let elapsed = start.elapsed();
     std::thread::sleep(DEFERRED_WORK_TIME);
-    let (cost, own_cpu) = (env.cost()? - cost_before, own_cpu()? - own_cpu_before);
+
+    let cost = env.cost()? - cost_before;
+    let own_cpu = own_cpu()? - own_cpu_before;
     let since_start =
         |(thread, count): (u32, u64)| count.saturating_sub(*switches_before.get(&thread).unwrap_or(&0));
     let switches: u64 = context_switches(env)?.into_iter().map(since_start).sum();
@@ -72,7 +79,8 @@ pub fn nodes(env: &mut Env<'_>, count: usize, size_percent: usize) -> Result<Vec
         event_ttl,
         release: Release::Current,
     };
-    let (mut nodes, mut latencies) = (Nodes::new(model), Latencies::new()?);
+    let mut nodes = Nodes::new(model);
+    let mut latencies = Latencies::new()?;
     nodes.fill(&targets[0], &latencies)?;
     std::thread::sleep(DEFERRED_WORK_TIME);
 

@@ -40,7 +40,8 @@ pub fn get_ser_many(env: &mut Env<'_>) -> Result<Vec<Figure>> {
 }
 
 fn put(env: &mut Env<'_>, spec: LoadSpec, operations: u64) -> Result<Vec<Figure>> {
-    let (mut random, value) = (Rng::with_seed(spec.clients as u64), request::value(VALUE_BYTES));
+    let mut random = Rng::with_seed(spec.clients as u64);
+    let value = request::value(VALUE_BYTES);
     let operations = env.options.scaled(operations);
     let measured = env.measure(spec, operations, &mut |_, _, out| {
         request::put(request::random_key(&mut random), &value, out)

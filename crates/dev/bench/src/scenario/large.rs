@@ -30,7 +30,7 @@ pub fn ensure(env: &mut Env<'_>) -> Result<Option<LoadMeasurement>> {
     if std::mem::replace(&mut env.has_large_keys, true) {
         return Ok(None);
     }
-    fill_keys(env, KEYS, env.options.keys, VALUE_BYTES).map(Some)
+    fill_keys(env, KEYS, env.options.scale.keys, VALUE_BYTES).map(Some)
 }
 
 /// Returns the current revision.
@@ -42,11 +42,12 @@ pub fn revision(env: &Env<'_>) -> Result<i64> {
 
 pub fn page(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     ensure(env)?;
-    let starts = env.options.keys.saturating_sub(PAGE).max(1);
-    let full = PAGE.min(env.options.keys) as usize * VALUE_BYTES;
+    let starts = env.options.scale.keys.saturating_sub(PAGE).max(1);
+    let full = PAGE.min(env.options.scale.keys) as usize * VALUE_BYTES;
     let mut random = Rng::with_seed(1);
     let next = &mut |_, _, out: &mut Vec<u8>| {
-        let (key, range_end) = (KEYS.key(random.u64(..starts)), KEYS.end());
+        let key = KEYS.key(random.u64(..starts));
+        let range_end = KEYS.end();
         request::push(&RangeRequest { key, range_end, limit: PAGE as i64, ..RangeRequest::default() }, out);
     };
     let operations = env.options.scaled(100);
@@ -56,8 +57,9 @@ pub fn page(env: &mut Env<'_>) -> Result<Vec<Figure>> {
 /// Mapped pages become resident when they are read, so only this shows all memory that the keys take.
 pub fn read_all(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     ensure(env)?;
-    let (mut client, mut read) = (Client::connect(env.member.port, 1, true)?, 0);
-    for start in (0..env.options.keys).step_by(PAGE as usize) {
+    let mut client = Client::connect(env.member.port, 1, true)?;
+    let mut read = 0;
+    for start in (0..env.options.scale.keys).step_by(PAGE as usize) {
         let page = RangeRequest {
             key: KEYS.key(start),
             range_end: KEYS.key(start + PAGE),
@@ -65,8 +67,8 @@ pub fn read_all(env: &mut Env<'_>) -> Result<Vec<Figure>> {
         };
         read += RangeResponse::decode(&*client.unary(request::RANGE, &page)?)?.kvs.len() as u64;
     }
-    if read != env.options.keys {
-        return Err(format!("{read} of {} keys were read", env.options.keys).into());
+    if read != env.options.scale.keys {
+        return Err(format!("{read} of {} keys were read", env.options.scale.keys).into());
     }
     Ok(vec![
         Figure::less("resident after, MiB", mebibytes(env.member.resident_bytes()?)),

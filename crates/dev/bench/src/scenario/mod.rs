@@ -244,10 +244,13 @@ pub struct Env<'a> {
 impl<'a> Env<'a> {
     /// Starts the server or cluster for a stage, with its data in `dir`.
     pub fn start(options: &'a Options, program: Program, dir: &Path, stage: Stage) -> Result<Env<'a>> {
-        certificates::set_enabled(
-            options.tls && !matches!(stage, Stage::ApiServer(_))
-                || matches!(stage, Stage::Kubernetes | Stage::KubernetesFive | Stage::Tools),
-        );
+        let has_tls = match stage {
+            Stage::Kubernetes | Stage::KubernetesFive | Stage::Tools => true,
+            Stage::ApiServer(_) => false,
+            _ => options.servers.has_tls,
+        };
+        certificates::set_enabled(has_tls);
+
         let mut members = match stage {
             Stage::Kubernetes | Stage::Cluster | Stage::Flood => {
                 Member::start_cluster(&program, dir, cluster::MEMBERS, None)?
@@ -337,7 +340,8 @@ impl<'a> Env<'a> {
         let cost = self.cost()? - before;
         let instructions = counter.and_then(Counter::read);
         self.failures.merge(std::mem::take(&mut result.failures));
-        let (resident, anonymous) = (self.member.resident_bytes()?, self.member.anonymous_bytes()?);
+        let resident = self.member.resident_bytes()?;
+        let anonymous = self.member.anonymous_bytes()?;
         Ok(LoadMeasurement { result, cost, instructions, resident, anonymous })
     }
 }
@@ -362,6 +366,7 @@ impl LoadMeasurement {
         let operations = self.result.operations;
         let rate = operations as f64 / self.result.elapsed.as_secs_f64();
         let own_cpu = self.per_operation(micros(self.result.own_cpu));
+
         let mut figures = vec![
             Figure::less(CPU_MICROS, self.per_operation(micros(self.cost.cpu))),
             Figure::more("operations per second", rate),
@@ -370,6 +375,7 @@ impl LoadMeasurement {
             self.instructions
                 .map(|count| Figure::less("instructions per operation", self.per_operation(count as f64))),
         );
+
         for (name, quantile, needed) in
             [("p50, µs", 0.5, 0), ("p99, µs", 0.99, 1_000), ("p99.9, µs", 0.999, 10_000)]
         {
@@ -378,6 +384,7 @@ impl LoadMeasurement {
                 figures.push(Figure::less(name, nanoseconds as f64 / 1e3));
             }
         }
+
         figures.push(Figure::less("resident after, MiB", mebibytes(self.resident)));
         figures.push(Figure::less("anonymous after, MiB", mebibytes(self.anonymous)));
         figures.push(Figure::neither("client CPU, µs per operation", own_cpu));

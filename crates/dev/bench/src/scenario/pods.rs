@@ -54,6 +54,7 @@ pub fn of_gigabytes(env: &mut Env<'_>, gigabytes: u64) -> Result<Vec<Figure>> {
         return Ok(Vec::new());
     }
     let has_space_for_copy = files::free_bytes(&env.options.dir)? > bytes / 10 * 26;
+
     let Some(mut figures) = size::attempt(env, "fill", |env| fill(env, keys)) else { return Ok(Vec::new()) };
     let mut steps: [(&str, size::Step<'_>); 3] = [
         ("50 MB/s", &|env| sustain(env, keys)),
@@ -64,6 +65,7 @@ pub fn of_gigabytes(env: &mut Env<'_>, gigabytes: u64) -> Result<Vec<Figure>> {
         eprintln!("the disk is too small for two full files, so the member is added now, at half the size");
         steps.rotate_right(1);
     }
+
     figures.extend(size::run_steps(env, &steps));
     Ok(figures)
 }
@@ -109,13 +111,14 @@ fn update_during(
     per_second: u32,
     work: impl FnOnce() -> Result<()> + Send,
 ) -> Result<(Latencies, f64)> {
-    let (mut values, peak) =
-        (PodValues::new(per_second.into()), AtomicU64::new(env.member.anonymous_bytes()?));
+    let mut values = PodValues::new(per_second.into());
+    let peak = AtomicU64::new(env.member.anonymous_bytes()?);
     let sample = || {
         // If the member ends, the puts report that.
         peak.fetch_max(env.member.anonymous_bytes().unwrap_or(0), Ordering::Relaxed);
         Ok(())
     };
+
     let next =
         &mut |_, out: &mut Vec<u8>| request::put(KEYS.key(values.random.u64(..keys)), &values.value(), out);
     let timing = Timing { duration_min: Duration::ZERO, ..size::timing(env) };
@@ -136,19 +139,25 @@ fn start_backup(env: &mut Env<'_>) -> Result<()> {
 
 fn sustain(env: &mut Env<'_>, keys: u64) -> Result<Vec<Figure>> {
     start_backup(env)?;
-    let (port, dir) = (env.member.port, &env.options.dir);
+
+    let port = env.member.port;
+    let dir = &env.options.dir;
     let duration = Duration::from_secs(2 * keys) / SUSTAINED_PUTS_PER_SECOND;
     let mut failures = Failures::default();
     let (latencies, peak_mib) = update_during(env, keys, SUSTAINED_PUTS_PER_SECOND, || {
-        let (end, mut compacted) = (Instant::now() + duration, 0);
+        let end = Instant::now() + duration;
+        let mut compacted = 0;
         while Instant::now() < end {
             if files::free_bytes(dir)? < FREE_BYTES_MIN + keys * MEAN_BYTES / 10 {
                 failures.add("the writes ended early on a nearly full disk; lower --gigabytes".into());
                 break;
             }
+
             // The last tenth of the history is written until the next compaction.
             let revision = revision(port)? - (keys * 9 / 10) as i64;
-            if revision > std::mem::replace(&mut compacted, revision) {
+            let has_advanced = revision > compacted;
+            compacted = revision;
+            if has_advanced {
                 let compaction = CompactionRequest { revision, physical: false };
                 if let Err(error) = Client::connect(port, 1, false)?.unary(request::COMPACT, &compaction) {
                     failures.add(error.to_string());
@@ -158,6 +167,7 @@ fn sustain(env: &mut Env<'_>, keys: u64) -> Result<Vec<Figure>> {
         }
         Ok(())
     })?;
+
     let Latencies { puts, writer, .. } = latencies;
     let mut figures = vec![
         Figure::neither("50 MB/s: duration, s", puts.elapsed.as_secs_f64()),
@@ -172,10 +182,12 @@ fn sustain(env: &mut Env<'_>, keys: u64) -> Result<Vec<Figure>> {
         Figure::less("50 MB/s: peak of anonymous memory, MiB", peak_mib),
         size::file_size(env, "file, GB")?,
     ];
+
     if let Ok(objects) = files::below(&env.member.backup_dir()) {
         let bytes: u64 = objects.iter().filter_map(|path| Some(path.metadata().ok()?.len())).sum();
         figures.push(Figure::neither("backup, GB", bytes as f64 / 1e9));
     }
+
     env.failures.merge(failures);
     env.failures.merge(puts.failures);
     Ok(figures)
@@ -185,6 +197,7 @@ fn sustain(env: &mut Env<'_>, keys: u64) -> Result<Vec<Figure>> {
 fn cold_start(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     env.member.kill_and_evict()?;
     settle(&env.options.dir, Duration::ZERO)?;
+
     let start = Instant::now();
     env.member.restart()?;
     env.member.wait_healthy_within(STEP_TIMEOUT)?;
@@ -192,6 +205,7 @@ fn cold_start(env: &mut Env<'_>) -> Result<Vec<Figure>> {
         Figure::less("cold start after SIGKILL, s", start.elapsed().as_secs_f64()),
         Figure::less("cold start: read from the disk, MB", env.member.read_bytes()? as f64 / 1e6),
     ];
+
     if env.member.backup_dir().exists() {
         std::fs::remove_dir_all(env.member.backup_dir())?;
     }
@@ -210,7 +224,9 @@ fn add_member(env: &mut Env<'_>, keys: u64, puts_per_second: u32) -> Result<Vec<
     if !size::has_space(env, file_bytes / 10 * 11)? {
         return Ok(Vec::new());
     }
-    let (leader, mut learner) = (&env.member, None);
+
+    let leader = &env.member;
+    let mut learner = None;
     let timeout = Duration::from_secs(60 + file_bytes / 100_000_000);
     let measured = update_during(env, keys, puts_per_second, || {
         learner.insert(leader.add_learner()?).wait_until(timeout, "the learner to catch up", |port| {
@@ -221,9 +237,11 @@ fn add_member(env: &mut Env<'_>, keys: u64, puts_per_second: u32) -> Result<Vec<
             is_serving && revision(port).is_ok_and(|revision| revision >= target)
         })
     });
+
     if let Some(Err(error)) = learner.map(|learner| leader.remove_learner(learner)) {
         env.failures.add(format!("removing the learner: {error}"));
     }
+
     let (Latencies { puts, writer, took }, peak_mib) = measured?;
     env.failures.merge(puts.failures);
     Ok(vec![

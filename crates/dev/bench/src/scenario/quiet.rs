@@ -17,7 +17,8 @@ const WARM_UP_PUTS: u64 = 60;
 const PUTS: u64 = 200;
 
 pub fn quiet(env: &mut Env<'_>) -> Result<Vec<Figure>> {
-    let (options, value) = (env.options, request::value(VALUE_BYTES));
+    let options = env.options;
+    let value = request::value(VALUE_BYTES);
     fill_keys(env, GET, KEYS, VALUE_BYTES)?;
     let mut put = |count| -> Result<u64> {
         let result = OpenLoop { method: request::PUT, per_second: 10 }.run(

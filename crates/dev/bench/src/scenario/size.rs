@@ -7,6 +7,7 @@ use benchmark::report::{Figure, format_number};
 
 use super::Env;
 use super::stalls::{self, BackgroundOp, Timing};
+use crate::options::Length;
 use crate::{Result, files};
 
 /// The default quota of the benchmarks is too low.
@@ -59,7 +60,7 @@ pub fn file_size(env: &Env<'_>, name: &'static str) -> Result<Figure> {
 }
 
 pub fn timing(env: &Env<'_>) -> Timing {
-    if env.options.short { Timing::SHORT } else { Timing::FULL }
+    if env.options.scale.length == Length::Short { Timing::SHORT } else { Timing::FULL }
 }
 
 fn maintain(env: &mut Env<'_>, work: &BackgroundOp, failed_puts: &'static str) -> Result<Vec<Figure>> {
@@ -81,7 +82,9 @@ pub fn defragment(env: &mut Env<'_>) -> Result<Vec<Figure>> {
 pub fn has_space(env: &Env<'_>, bytes: u64) -> Result<bool> {
     let free = files::free_bytes(&env.options.dir)?;
     if free < bytes {
-        let (dir, free, needed) = (env.options.dir.display(), golang::size(free), golang::size(bytes));
+        let dir = env.options.dir.display();
+        let free = golang::size(free);
+        let needed = golang::size(bytes);
         eprintln!("  skipped: needs {needed}, but {dir} has {free} free; use --dir or --gigabytes");
     }
     Ok(free >= bytes)

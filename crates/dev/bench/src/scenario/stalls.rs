@@ -172,8 +172,10 @@ pub fn settle(dir: &Path, pause: Duration) -> Result<()> {
 }
 
 pub fn measure_during(env: &Env<'_>, work: &BackgroundOp, timing: Timing) -> Result<Latencies> {
-    let (port, keys) = (env.member.port, env.options.keys);
-    let (mut random, value) = (Rng::with_seed(7), request::value(VALUE_BYTES));
+    let port = env.member.port;
+    let keys = env.options.scale.keys;
+    let mut random = Rng::with_seed(7);
+    let value = request::value(VALUE_BYTES);
     let target = Target { port, revision: large::revision(env)? };
     let next = &mut |_, out: &mut Vec<u8>| request::put(big::KEYS.key(random.u64(..keys)), &value, out);
     put_during(env, timing, PUTS_PER_SECOND, next, || (work.run)(&target))
@@ -190,15 +192,18 @@ pub fn put_during(
     // Created first, because it is a large write.
     let file = writer_file(&env.options.dir)?;
     settle(&env.options.dir, timing.settle)?;
+
     let stop = AtomicBool::new(false);
     let start = Instant::now();
     std::thread::scope(|scope| {
         let writer = scope.spawn(|| write(&file, &stop).map_err(|e| e.to_string()));
         let working = scope.spawn(move || work().map(|()| start.elapsed()).map_err(|e| e.to_string()));
+
         let open_loop = OpenLoop { method: request::PUT, per_second };
         let puts = open_loop.run(env.member.port, next, &mut |_| {
             !working.is_finished() || start.elapsed() < timing.duration_min
         });
+
         stop.store(true, Ordering::Release);
         let took = working.join().map_err(|_| "the maintaining thread failed")??;
         let writer = writer.join().map_err(|_| "the writing thread failed")??;
@@ -216,7 +221,8 @@ fn writer_file(dir: &Path) -> Result<File> {
 
 /// Repeatedly writes and syncs a few bytes, like a write-ahead log, and returns the latencies.
 fn write(file: &File, stop: &AtomicBool) -> Result<Histogram<u64>> {
-    let (mut latency, bytes) = (histogram()?, [7; WRITER_BYTES]);
+    let mut latency = histogram()?;
+    let bytes = [7; WRITER_BYTES];
     while !stop.load(Ordering::Acquire) {
         let start = Instant::now();
         file.write_all_at(&bytes, latency.len() * WRITER_BYTES as u64 % WRITER_FILE_BYTES as u64)?;

@@ -20,14 +20,16 @@ const COMMANDS: [(&[&str], &str, &str); 2] = [
 
 pub fn tools(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     let etcdctl = env.member.program.binary.with_file_name("etcdctl");
-    let (runs, mut figures) = (env.options.scaled(RUNS), Vec::new());
+    let runs = env.options.scaled(RUNS);
+    let mut figures = Vec::new();
     for (args, cpu_name, time_name) in COMMANDS {
         let mut command = Command::new(&etcdctl);
         command.env_clear().arg(format!("--endpoints=https://127.0.0.1:{}", env.member.port));
         command.args(certificates::tool_flags()).args(args);
         // The first run loads the program into the page cache.
         run(&mut command)?;
-        let (mut latency, before) = (histogram()?, children_cpu()?);
+        let mut latency = histogram()?;
+        let before = children_cpu()?;
         for _ in 0..runs {
             latency.saturating_record(run(&mut command)?.as_nanos() as u64);
         }

@@ -21,7 +21,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 pub fn login(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     let method = |name: &str| format!("/etcdserverpb.Auth/{name}");
-    let (name, password) = ("root".to_owned(), "secret".to_owned());
+    let name = "root".to_owned();
+    let password = "secret".to_owned();
     let mut client = Client::connect(env.member.port, 1, false)?;
     client.unary(&method("UserAdd"), &pb::AuthUserAddRequest { name: name.clone(), ..Default::default() })?;
     // The members of the benchmark would hash with a lower cost than the default. Only this call takes a finished hash.
@@ -35,7 +36,8 @@ pub fn login(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     )?;
     client.unary(&method("AuthEnable"), &pb::AuthEnableRequest {})?;
 
-    let (login, mut latency) = (pb::AuthenticateRequest { name, password }, histogram()?);
+    let login = pb::AuthenticateRequest { name, password };
+    let mut latency = histogram()?;
     client.unary(&method("Authenticate"), &login)?;
     let before = env.member.cost()?;
     for _ in 0..env.options.scaled(LOGINS) {

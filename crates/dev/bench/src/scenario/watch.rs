@@ -65,17 +65,23 @@ fn deliver(
     watchers: u64,
     value: &Bytes,
 ) -> Result<Histogram<u64>> {
-    let (mut latency, start, mut sent, mut complete) = (histogram()?, Instant::now(), 0, 0);
+    let mut latency = histogram()?;
+    let start = Instant::now();
+    let mut sent = 0;
+    let mut complete = 0;
+
     while watch_client.completed_puts < puts || watch_client.events < puts * watchers {
         while sent < puts && open_loop.due(start, sent) <= Instant::now() {
             watch_client.put(WATCHED.key(sent), value);
             sent += 1;
         }
+
         let more = sent < puts;
         let pause = if more { until(open_loop.due(start, sent)) } else { Duration::from_secs(60) };
         if !watch_client.poll(pause)? && !more {
             return Err(format!("received {} of {} events", watch_client.events, puts * watchers).into());
         }
+
         for put in complete..watch_client.events / watchers {
             latency.saturating_record(open_loop.due(start, put).elapsed().as_nanos() as u64);
         }
@@ -88,17 +94,23 @@ fn deliver(
 /// history again for every thousand revisions.
 pub fn history(env: &mut Env<'_>) -> Result<Vec<Figure>> {
     const TIMEOUT: Duration = Duration::from_secs(20);
+
     large::ensure(env)?;
     let total_events = large::revision(env)? as u64 - 1;
     let mut watch_client = WatchClient::new(env.member.port, 1, 1)?;
-    let (anonymous, before) = (env.member.anonymous_bytes()?, env.member.cost()?);
-    let (start, mut peak) = (Instant::now(), anonymous);
+
+    let anonymous = env.member.anonymous_bytes()?;
+    let before = env.member.cost()?;
+    let start = Instant::now();
+    let mut peak = anonymous;
     watch_client.create(1, |_| (Bytes::from_static(&[0]), Bytes::from_static(&[0]), 1))?;
     while watch_client.events < total_events && start.elapsed() < TIMEOUT {
         watch_client.poll(TIMEOUT)?;
         peak = peak.max(env.member.anonymous_bytes()?);
     }
-    let (took, cost) = (start.elapsed(), env.member.cost()? - before);
+
+    let took = start.elapsed();
+    let cost = env.member.cost()? - before;
     let events = watch_client.events as f64;
     Ok(vec![
         Figure::more("events per second of server CPU", events / cost.cpu.as_secs_f64()),
