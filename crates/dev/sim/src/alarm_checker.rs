@@ -15,8 +15,8 @@ pub(crate) struct AlarmChecker {
 impl AlarmChecker {
     pub fn record(&mut self, request: &InternalRaftRequest) -> Result<(), String> {
         let Some(alarm) = &request.alarm else { return Ok(()) };
-        let (id, is_operator) =
-            (alarm.member_id, request.header.as_ref().is_none_or(|header| header.username != QUOTA_USER));
+        let id = alarm.member_id;
+        let is_operator = request.header.as_ref().is_none_or(|header| header.username != QUOTA_USER);
         if alarm.action() == AlarmAction::Activate && is_operator {
             self.held.insert(id);
         } else if alarm.action() == AlarmAction::Deactivate && self.held.remove(&id) && !is_operator {

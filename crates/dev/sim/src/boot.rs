@@ -43,7 +43,8 @@ pub(crate) fn describe(StartedMember { restored, store, .. }: &StartedMember) ->
     let first = restored.snapshot_index;
     let last = restored.entries.last().map_or(first, |entry| entry.index);
     let HardState { term, vote, commit } = restored.hard_state;
-    let (index, revision) = (store.consistent_index(), store.revision());
+    let index = store.consistent_index();
+    let revision = store.revision();
     format!(
         "log entries {first} to {last}, term {term}, vote {vote}, commit {commit}, \
          store at index {index}, revision {revision}"
@@ -220,6 +221,7 @@ pub(crate) fn boot_unchecked(
     database.create_dir()?;
     let mut dir = DataDir::new(database, WAL_DIR.into(), WAL_OPTIONS);
     dir.inject(mutation);
+
     let env = Env { reads_log_first: rng.once_in(2) };
     let ids = Ids { member: identity.member, cluster: CLUSTER };
     let initial: Option<Vec<_>> = (identity.member <= identity.initial_members)
@@ -230,6 +232,7 @@ pub(crate) fn boot_unchecked(
         repairs: !force_new_cluster || self::database(disk).is_forced(),
         ..RestartOptions::default()
     };
+
     let first_start =
         initial.clone().map_or(FirstStart::Join(ids), |members| FirstStart::Create(ids, members));
     let started = if dir.is_initialized() {
@@ -237,10 +240,9 @@ pub(crate) fn boot_unchecked(
     } else {
         dir.first_start(&env, first_start, force_new_cluster)
     };
-    if started
-        .as_ref()
-        .is_err_and(|error| error.finding().is_some_and(|finding| finding != replica::Finding::Refused))
-    {
+
+    let finding = started.as_ref().err().and_then(|error| error.finding());
+    if finding.is_some_and(|finding| finding != replica::Finding::Refused) {
         return Ok(started);
     }
     Ok(Ok(started?))

@@ -54,7 +54,9 @@ impl LeaseChecker {
             return Ok(());
         }
         self.expired += 1;
-        let (id, ttl_s, lived_ms) = (revoke.id, guarantee.ttl_s, now_ms - guarantee.since_ms);
+        let id = revoke.id;
+        let ttl_s = guarantee.ttl_s;
+        let lived_ms = now_ms - guarantee.since_ms;
         if lived_ms < ttl_s as u64 * 1000 {
             return Err(format!(
                 "lease {id} of {ttl_s} s expired {lived_ms} ms after it was granted or kept alive"

@@ -86,6 +86,7 @@ impl Ledger {
         for entry in known.chain(newer).take_while(|entry| entry.index <= restored.hard_state.commit) {
             fork.record_committed(entry, entry.term)?;
         }
+
         // The clients of the fork number their requests anew.
         fork.requests.clear();
         Ok(fork)
@@ -128,6 +129,7 @@ impl Ledger {
         if let Some(before) = self.leader_by_term.insert(term, member) {
             return Err(format!("member {member} leads in term {term}, but so did member {before}"));
         }
+
         for (entry, known_in) in self.committed.iter().filter(|(entry, _)| entry.index >= raft.first_index())
         {
             if *known_in < term && raft.term_at(entry.index) != Some(entry.term) {
@@ -155,6 +157,7 @@ impl Ledger {
     /// Like [`Ledger::check_entry`], and checks the outcome.
     pub fn check_applied(&mut self, entry: &Entry, outcome: &EntryOutcome, term: Term) -> Result<(), String> {
         self.check_entry(entry, term)?;
+
         let at = entry.index.0 as usize;
         let effect = &self.effects[at - 1];
         let (rejected, events) = match outcome {
@@ -168,9 +171,11 @@ impl Ledger {
             }
             EntryOutcome::ConfChange(outcome) => (outcome.result.is_err(), 0),
         };
+
         if rejected != effect.rejected {
             return Err(format!("entry {at}: rejected={rejected}, the model expects the opposite"));
         }
+
         let expected = effect.changes.len();
         if events != expected {
             return Err(format!("entry {at} caused {events} events, the model expects {expected}"));
@@ -194,12 +199,14 @@ impl Ledger {
             if !self.requests.insert(entry.data.clone()) {
                 return Err(format!("request {id} is applied twice"));
             }
+
             self.alarms.record(&request)?;
             effect = model.apply(&request);
             if !effect.rejected {
                 self.leases.record_applied(entry.index.0, &request)?;
             }
         }
+
         self.changes.extend(effect.changes.iter().cloned());
         self.revision_times_ms.resize(model.revision as usize + 1, self.leases.now_ms);
         self.effects.push(effect);
@@ -217,6 +224,7 @@ impl Ledger {
             RetainedRevisions::Period(period_ms) => age_ms < period_ms,
             RetainedRevisions::Count(count) => newer < count,
         };
+
         if is_retained {
             return Err(format!(
                 "compaction at revision {revision} ({age_ms} ms old, {newer} newer ones) violates {retain:?}"
@@ -251,12 +259,14 @@ impl Ledger {
         if consistent > last {
             return Err(format!("the consistent index {consistent} is above the last log entry {last}"));
         }
+
         for entry in restored.entries.iter().filter(|entry| entry.index <= restored.hard_state.commit) {
             let known = self.committed.get(entry.index.0 as usize - 1);
             if known.is_some_and(|(known, _)| known != entry) {
                 return Err(format!("entry {} differs from the committed one", entry.index));
             }
         }
+
         self.check_state(consistent, store)
     }
 
@@ -268,6 +278,7 @@ impl Ledger {
         if revision == reader.compact_revision() || store.needs_maintenance() {
             return Ok(());
         }
+
         let found: HashKv = reader.kv().hash_kv(revision).map_err(|error| error.to_string())?;
         let known = *self.hashes.entry((revision, found.compact_revision)).or_insert(found.hash);
         if known != found.hash {
@@ -290,7 +301,8 @@ impl Ledger {
 
     /// Checks a damaged store that a comparison has found intact. Short TTLs are not compared.
     pub fn check_harmless(&self, store: &Store) -> Result<(), String> {
-        let (index, mut found) = (store.consistent_index(), Model::from_store(&store.reader())?);
+        let index = store.consistent_index();
+        let mut found = Model::from_store(&store.reader())?;
         if let Some(model) = self.models.get(index as usize)
             && model.leases.keys().eq(found.leases.keys())
         {
@@ -314,22 +326,28 @@ impl Ledger {
     pub fn check_equal(&mut self, store: &mut Store) -> Result<(), String> {
         self.update_reference()?;
         self.check_state(self.committed_count(), store)?;
+
         // Finish compactions on both sides so that the same records remain.
         finish_compaction(store)?;
         finish_compaction(&mut self.reference)?;
-        let (ours, theirs) = (store.reader(), self.reference.reader());
+
+        let ours = store.reader();
+        let theirs = self.reference.reader();
         let revision = ours.revision();
         // The hash at the compact revision is cached in memory and lost in a restart, so it is not compared.
         if revision != ours.compact_revision() {
             let hash = |reader: &store::StoreReader| reader.kv().hash_kv(revision).map_err(|e| e.to_string());
-            let (ours, theirs) = (hash(&ours)?, hash(&theirs)?);
+            let ours = hash(&ours)?;
+            let theirs = hash(&theirs)?;
             if ours != theirs {
                 return Err(format!(
                     "hashes at revision {revision}: {ours:?}, in the reference store {theirs:?}"
                 ));
             }
         }
-        let (ours, theirs) = (records(store)?, records(&self.reference)?);
+
+        let ours = records(store)?;
+        let theirs = records(&self.reference)?;
         match ours.iter().zip(&theirs).find(|(a, b)| a != b) {
             Some((a, b)) => Err(format!("the store has record {a}, the reference store has {b}")),
             None if ours.len() != theirs.len() => {
@@ -341,7 +359,8 @@ impl Ledger {
 
     fn update_reference(&mut self) -> Result<(), String> {
         for (entry, _) in &self.committed[self.reference_applied..] {
-            let (index, term) = (entry.index.0, entry.term.0);
+            let index = entry.index.0;
+            let term = entry.term.0;
             if entry.changes_members() {
                 let change =
                     raftpb::ConfChange::decode(entry.data.clone()).map_err(|error| error.to_string())?;

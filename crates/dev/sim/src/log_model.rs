@@ -49,7 +49,9 @@ impl Log {
     /// Like [`Log::matches`], if the snapshot is the copy of a repair. Its term may be new, and the entries after it may
     /// be missing only if this log contradicts it.
     fn matches_after_repair(&self, found: &RestoredState) -> bool {
-        let (mut log, index, term) = (self.clone(), found.snapshot_index, found.snapshot_term);
+        let mut log = self.clone();
+        let index = found.snapshot_index;
+        let term = found.snapshot_term;
         if term > log.hard_state.term {
             log.hard_state = HardState { term, ..HardState::default() };
         }
@@ -61,7 +63,8 @@ impl Log {
 
     /// Returns whether a restart has found this log. Compares only entries that both have not compacted.
     fn matches(&self, found: &RestoredState) -> bool {
-        let (ours, theirs) = (self.hard_state, found.hard_state);
+        let ours = self.hard_state;
+        let theirs = found.hard_state;
         if (ours.term, ours.vote) != (theirs.term, theirs.vote) {
             return false;
         }

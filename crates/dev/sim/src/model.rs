@@ -65,6 +65,7 @@ impl Model {
             let kv = KeyValue::decode(record).map_err(|error| format!("a stored record: {error}"))?;
             keys.insert(kv.key.clone(), kv);
         }
+
         let leases: BTreeMap<_, _> = reader.leases().iter().map(|lease| (lease.id, lease.ttl)).collect();
         for id in leases.keys() {
             let of_keys = keys.values().filter(|kv| kv.lease == *id).map(|kv| kv.key.clone());
@@ -73,6 +74,7 @@ impl Model {
                 return Err(format!("lease {id} lists the keys {attached:?}, but the keys refer to others"));
             }
         }
+
         let alarms = reader.alarms().list(pb::AlarmType::Nospace.into());
         let members = reader.members();
         Ok(Model {
@@ -102,6 +104,7 @@ impl Model {
         let promotes = change.context.windows(9).any(|part| part == b"isPromote");
         let present = self.members.get(&id).copied();
         let learners = self.members.values().filter(|is_learner| **is_learner).count();
+
         let is_valid = !self.removed.contains(&id)
             && match (change.kind, promotes) {
                 (ConfChangeKind::AddNode, true) => present == Some(true),
@@ -113,6 +116,7 @@ impl Model {
                 }
                 (ConfChangeKind::RemoveNode | ConfChangeKind::UpdateNode, _) => present.is_some(),
             };
+
         match change.kind {
             _ if !is_valid => {}
             ConfChangeKind::AddNode => _ = self.members.insert(id, false),
@@ -159,7 +163,9 @@ impl Model {
         if let Some(revoke) = &r.lease_revoke {
             let attached: Vec<Bytes> =
                 self.keys.values().filter(|kv| kv.lease == revoke.id).map(|kv| kv.key.clone()).collect();
-            attached.iter().for_each(|key| self.remove(key, next, changes));
+            for key in &attached {
+                self.remove(key, next, changes);
+            }
             return self.leases.remove(&revoke.id).is_some();
         }
         if let Some(compaction) = &r.compaction {
@@ -170,7 +176,7 @@ impl Model {
             return is_valid;
         }
         if let Some(alarm) = &r.alarm {
-            if alarm.action == 1 {
+            if alarm.action == pb::alarm_request::AlarmAction::Activate as i32 {
                 self.no_space.insert(alarm.member_id);
             } else {
                 self.no_space.remove(&alarm.member_id);

@@ -98,6 +98,7 @@ impl Watchers {
         if !output.others.is_empty() {
             return Err("a stream with one watcher received an output for several".into());
         }
+
         let at = output.watch_id as usize - 1;
         let watcher = &mut self.all[at];
         if watcher.member != Some(member) {
@@ -105,6 +106,7 @@ impl Watchers {
                 "watcher {at} received events from member {member}, to which it is not connected"
             ));
         }
+
         match output.kind {
             Kind::Created => Ok(()),
             Kind::Events { events, .. } => {
@@ -114,6 +116,7 @@ impl Watchers {
                     let new_kv = (event.kind == EventKind::Put).then_some(kv);
                     got.push(Change { revision: event.mod_revision, key: event.key.clone(), kv: new_kv });
                 }
+
                 let last = got.last().map_or(0, |change| change.revision);
                 // A client may resume after the revision of the header.
                 let expected: Vec<&Change> =
@@ -124,6 +127,7 @@ impl Watchers {
                         "watcher {at} at revision {next} received\n  {got:?}\nexpected\n  {expected:?}"
                     ));
                 }
+
                 self.events += got.len() as u64;
                 watcher.next = last + 1;
                 Ok(())
@@ -132,7 +136,8 @@ impl Watchers {
                 let overtaken =
                     watcher.expected_changes(ledger).find(|change| change.revision <= output.revision);
                 if overtaken.is_some() || output.revision > revision || output.revision < watcher.next - 1 {
-                    let (next, told) = (watcher.next, output.revision);
+                    let next = watcher.next;
+                    let told = output.revision;
                     return Err(format!(
                         "watcher {at} at revision {next} got progress {told}, before {overtaken:?}"
                     ));
@@ -147,6 +152,7 @@ impl Watchers {
                         "watcher {at} at revision {next} was cancelled with compact revision {compact_revision}"
                     ));
                 }
+
                 watcher.next = compact_revision;
                 self.compacted += 1;
                 let stream = StreamId(at as u64 + 1);

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use prost::Message;
 use proto::etcdserverpb as pb;
+use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::request_op::Request as Op;
 use proto::membershippb::ClusterVersionSetRequest;
@@ -34,6 +35,7 @@ impl Keys {
 pub(crate) fn request(rng: &mut Rng, keys: Keys, id: u64, revision: i64, ttl_max: u64) -> Bytes {
     let header = Some(pb::RequestHeader { id, ..Default::default() });
     let mut r = pb::InternalRaftRequest { header, ..Default::default() };
+
     match rng.below(41) {
         0..=9 if keys == Keys::Many => r.txn = Some(put_many(rng)),
         16..=18 if keys == Keys::Many => r.delete_range = Some(delete_many(rng)),
@@ -41,7 +43,8 @@ pub(crate) fn request(rng: &mut Rng, keys: Keys, id: u64, revision: i64, ttl_max
         16..=20 => r.delete_range = Some(delete(rng)),
         21..=27 => r.txn = Some(txn(rng, id)),
         28..=31 => {
-            let (id, ttl) = (lease(rng), rng.below(ttl_max) as i64);
+            let id = lease(rng);
+            let ttl = rng.below(ttl_max) as i64;
             r.lease_grant = Some(pb::LeaseGrantRequest { id, ttl });
         }
         32..=33 => r.lease_revoke = Some(pb::LeaseRevokeRequest { id: lease(rng) }),
@@ -57,8 +60,12 @@ pub(crate) fn request(rng: &mut Rng, keys: Keys, id: u64, revision: i64, ttl_max
         }
         _ => {
             // Disarm more often than activate: an active NOSPACE alarm blocks most requests.
-            let action = if rng.once_in(3) { 1 } else { 2 };
-            r.alarm = Some(pb::AlarmRequest { action, member_id: MEMBER, alarm: 1 });
+            let action = if rng.once_in(3) { AlarmAction::Activate } else { AlarmAction::Deactivate };
+            r.alarm = Some(pb::AlarmRequest {
+                action: action.into(),
+                member_id: MEMBER,
+                alarm: pb::AlarmType::Nospace.into(),
+            });
         }
     }
     r.encode_to_vec().into()

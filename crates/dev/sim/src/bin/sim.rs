@@ -1,99 +1,180 @@
-//! `sim --seed N` executes one run and prints its timeline if it fails. `sim --minutes N` executes runs with new seeds
-//! for some time. `--mutation NAME` injects a bug (see `Mutation`). `--damage` flips bits in databases.
-//! `--backup` writes and restores a continuous backup. `--sick` checks that a healthy majority serves its clients.
-//! `--betray` lets disks lose synced data. `--members` lets the members follow a members file, and with `--damage`
-//! also makes their files unusable. `--minutes` without one of these five takes turns among them.
+//! Runs simulations of a cluster. `cargo xtask sim` and `cargo xtask soak` start this program (docs/testing.md).
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "only developers use this program")]
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use cli::Kind::{Bool, Text, Uint};
+use cli::flag::flag;
+use cli::{Command, Flags, Parsed};
 use sim::{Cluster, Mutation, Summary};
 
-const USAGE: &str = "usage: sim (--seed N [--count N] | --minutes N) [--damage] [--backup] [--sick] [--betray] [--members] [--mutation NAME]";
+#[rustfmt::skip]
+static COMMAND: Command<()> = Command {
+    usage: "sim",
+    about: "Simulates clusters under faults. A failed run prints its timeline, and the command that repeats it.",
+    shared: &[
+        flag("seed", Uint, "0", "first seed; later ones count up (default with --minutes: the time)"),
+        flag("count", Uint, "1", "number of runs"),
+        flag("minutes", Uint, "0", "start new runs for this long; unless flags choose a mode, each seed does"),
+        flag("damage", Bool, "false", "flip bits in databases"),
+        flag("backup", Bool, "false", "write and restore a continuous backup"),
+        flag("sick", Bool, "false", "check that a healthy majority serves its clients while other members are slow"),
+        flag("betray", Bool, "false", "let disks lose synced data; excludes the other modes"),
+        flag("members", Bool, "false", "follow a members file; --damage also makes the members' files unusable"),
+        flag("mutation", Text, "", "inject the bug with this name"),
+    ],
+    run: Some(()),
+    ..Command::DEFAULTS
+};
 
 /// Interval between progress messages.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 
-#[derive(Default)]
-struct Args {
-    seed: Option<u64>,
-    count: u64,
+/// What a run adds to the faults that all runs have.
+#[derive(Clone, Copy)]
+enum Mode {
+    /// Any combination of `--damage`, `--backup` and `--sick`.
+    Basic(Extras),
+    /// `--betray`.
+    Betrayal,
+    /// `--members`.
+    MembersFile,
+    /// `--members --damage`.
+    UnusableFiles,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct Extras {
     has_damage: bool,
     has_backup: bool,
     has_sick_minority: bool,
-    has_betrayal: bool,
-    has_members_file: bool,
-    minutes: Option<u64>,
+}
+
+impl Mode {
+    /// Returns the mode that the flags choose, if any.
+    fn from_flags(flags: &Flags) -> Result<Option<Mode>, String> {
+        let extras = Extras {
+            has_damage: flags.is_on("damage"),
+            has_backup: flags.is_on("backup"),
+            has_sick_minority: flags.is_on("sick"),
+        };
+        let has_extras = extras != Extras::default();
+
+        if flags.is_on("betray") {
+            if has_extras || flags.is_on("members") {
+                return Err("--betray cannot be combined with --damage, --backup, --sick or --members".into());
+            }
+            return Ok(Some(Mode::Betrayal));
+        }
+
+        if flags.is_on("members") {
+            if extras.has_backup || extras.has_sick_minority {
+                return Err("--members cannot be combined with --backup or --sick".into());
+            }
+            return Ok(Some(if extras.has_damage { Mode::UnusableFiles } else { Mode::MembersFile }));
+        }
+
+        Ok(has_extras.then_some(Mode::Basic(extras)))
+    }
+
+    /// Returns the mode of `seed` in a soak test, which takes turns among the modes.
+    ///
+    /// Two of nine seeds have a members file, and the others go through a cycle of seven. Both numbers are odd, because
+    /// other settings of a run depend on the seed modulo powers of two, and each mode should meet all of those.
+    fn in_rotation(seed: u64) -> Mode {
+        let plain = Extras::default();
+        match (seed % 9, seed % 7) {
+            (7, _) => Mode::UnusableFiles,
+            (8, _) => Mode::MembersFile,
+            (_, 0) => Mode::Basic(Extras { has_damage: true, ..plain }),
+            (_, 1) => Mode::Basic(Extras { has_damage: true, has_backup: true, ..plain }),
+            (_, 2) => Mode::Basic(Extras { has_backup: true, ..plain }),
+            (_, 3 | 4) => Mode::Basic(Extras { has_sick_minority: true, ..plain }),
+            (_, 5) => Mode::Betrayal,
+            _ => Mode::Basic(plain),
+        }
+    }
+
+    fn cluster(self, seed: u64) -> Cluster {
+        let mut cluster = Cluster::new(seed);
+        match self {
+            Mode::Betrayal => cluster.with_betrayal(),
+            Mode::MembersFile => cluster.with_members_file(),
+            Mode::UnusableFiles => cluster.with_members_file().with_damage(),
+            Mode::Basic(extras) => {
+                if extras.has_damage {
+                    cluster = cluster.with_damage();
+                }
+                if extras.has_backup {
+                    cluster = cluster.with_backup();
+                }
+                if extras.has_sick_minority {
+                    cluster = cluster.with_sick_minority();
+                }
+                cluster
+            }
+        }
+    }
+}
+
+/// When the program stops starting runs.
+#[derive(Clone, Copy)]
+enum Limit {
+    Runs(u64),
+    Time(Duration),
+}
+
+impl Limit {
+    fn is_reached(self, runs: u64, elapsed: Duration) -> bool {
+        match self {
+            Limit::Runs(count) => runs >= count,
+            Limit::Time(duration) => elapsed >= duration,
+        }
+    }
+}
+
+struct Options {
+    first_seed: u64,
+    limit: Limit,
+    /// `None` if no flag chooses a mode.
+    mode: Option<Mode>,
     mutation: Option<Mutation>,
 }
 
-impl Args {
-    fn cluster(&self, seed: u64) -> Cluster {
-        let (damage, backup, sick) = match (self.has_damage, self.has_backup, self.has_sick_minority) {
-            _ if self.has_betrayal => return Cluster::new(seed).with_betrayal(),
-            (true, ..) if self.has_members_file => {
-                return Cluster::new(seed).with_members_file().with_damage();
-            }
-            _ if self.has_members_file => return Cluster::new(seed).with_members_file(),
-            (false, false, false) if self.minutes.is_some() && seed % 9 == 7 => {
-                return Cluster::new(seed).with_members_file().with_damage();
-            }
-            (false, false, false) if self.minutes.is_some() && seed % 9 == 8 => {
-                return Cluster::new(seed).with_members_file();
-            }
-            (false, false, false) if self.minutes.is_some() && seed % 7 == 5 => {
-                return Cluster::new(seed).with_betrayal();
-            }
-            (false, false, false) if self.minutes.is_some() => {
-                // Other settings of a run depend on the seed modulo powers of two.
-                (matches!(seed % 7, 0 | 1), matches!(seed % 7, 1 | 2), matches!(seed % 7, 3 | 4))
-            }
-            chosen => chosen,
+impl Options {
+    fn new(flags: &Flags) -> Result<Options, String> {
+        let limit = if flags.changed("minutes") {
+            Limit::Time(Duration::from_secs(flags.uint("minutes").saturating_mul(60)))
+        } else if flags.changed("seed") {
+            Limit::Runs(flags.uint("count").max(1))
+        } else {
+            return Err("--seed or --minutes is required".into());
         };
-        let cluster = if damage { Cluster::new(seed).with_damage() } else { Cluster::new(seed) };
-        let cluster = if backup { cluster.with_backup() } else { cluster };
-        if sick { cluster.with_sick_minority() } else { cluster }
+
+        let first_seed = if flags.changed("seed") { flags.uint("seed") } else { new_seed() };
+        let mutation =
+            if flags.changed("mutation") { Some(find_mutation(flags.text("mutation"))?) } else { None };
+        Ok(Options { first_seed, limit, mode: Mode::from_flags(flags)?, mutation })
+    }
+
+    /// Returns the configuration of the run with this seed.
+    fn cluster(&self, seed: u64) -> Cluster {
+        let cluster = match (self.mode, self.limit) {
+            (Some(mode), _) => mode.cluster(seed),
+            (None, Limit::Time(_)) => Mode::in_rotation(seed).cluster(seed),
+            (None, Limit::Runs(_)) => Cluster::new(seed),
+        };
+        match self.mutation {
+            Some(mutation) => cluster.with_mutation(mutation),
+            None => cluster,
+        }
     }
 }
 
-fn main() -> ExitCode {
-    let args = match parse(std::env::args().skip(1)) {
-        Ok(args) => args,
-        Err(what) => {
-            eprintln!("sim: {what}\n{USAGE}");
-            return ExitCode::FAILURE;
-        }
-    };
-    let begun = Instant::now();
-    let until = args.minutes.map(|minutes| begun + Duration::from_secs(60 * minutes));
-    let first = args.seed.unwrap_or_else(new_seed);
-    let mut sum = Summary::default();
-    let mut runs = 0;
-    let mut reported = begun;
-    for seed in first.. {
-        if until.map_or(runs >= args.count.max(1), |until| Instant::now() >= until) {
-            break;
-        }
-        let cluster = args.cluster(seed);
-        match args.mutation.map_or(cluster.clone(), |mutation| cluster.with_mutation(mutation)).execute() {
-            Ok(summary) => sum += summary,
-            Err(failure) => {
-                println!("{failure}");
-                if runs > 0 {
-                    println!("after {runs} runs and {:?}: {sum:?}", begun.elapsed());
-                }
-                return ExitCode::FAILURE;
-            }
-        }
-        runs += 1;
-        if reported.elapsed() >= PROGRESS_INTERVAL {
-            reported = Instant::now();
-            eprintln!("{runs} runs in {:.0?}, none failed", begun.elapsed());
-        }
-    }
-    println!("{runs} runs from seed {first} in {:?}: {sum:?}", begun.elapsed());
-    ExitCode::SUCCESS
+fn find_mutation(name: &str) -> Result<Mutation, String> {
+    let found = Mutation::ALL.iter().find(|mutation| format!("{mutation:?}") == name);
+    found.copied().ok_or_else(|| format!("unknown mutation {name:?}; choose from {:?}", Mutation::ALL))
 }
 
 /// Returns a seed that was not used before.
@@ -101,38 +182,52 @@ fn new_seed() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_nanos() as u64 >> 10)
 }
 
-fn parse(mut words: impl Iterator<Item = String>) -> Result<Args, String> {
-    let mut args = Args::default();
-    while let Some(flag) = words.next() {
-        let switch = match flag.as_str() {
-            "--damage" => Some(&mut args.has_damage),
-            "--backup" => Some(&mut args.has_backup),
-            "--sick" => Some(&mut args.has_sick_minority),
-            "--betray" => Some(&mut args.has_betrayal),
-            "--members" => Some(&mut args.has_members_file),
-            _ => None,
-        };
-        if let Some(switch) = switch {
-            *switch = true;
-            continue;
-        }
-        let value = words.next().ok_or_else(|| format!("{flag} needs a value"))?;
-        let number = || value.parse::<u64>().map_err(|error| format!("{flag} {value}: {error}"));
-        match flag.as_str() {
-            "--seed" => args.seed = Some(number()?),
-            "--count" => args.count = number()?,
-            "--minutes" => args.minutes = Some(number()?),
-            "--mutation" => {
-                let is_named = |mutation: &&Mutation| format!("{mutation:?}") == value;
-                let found = Mutation::ALL.iter().find(is_named);
-                args.mutation = Some(*found.ok_or_else(|| format!("mutations: {:?}", Mutation::ALL))?);
+fn main() -> ExitCode {
+    run().unwrap_or_else(|error| {
+        eprintln!("sim: {error}");
+        ExitCode::FAILURE
+    })
+}
+
+/// Returns an error if the command line is invalid.
+fn run() -> Result<ExitCode, String> {
+    let args = Vec::from_iter(std::env::args_os().skip(1).map(|arg| arg.into_encoded_bytes().into()));
+    match cli::parse(&COMMAND, &args).map_err(|error| format!("{}\n{}", error.invalid, error.hint))? {
+        Parsed::Run((), flags, rest) if rest.is_empty() => return Ok(simulate(&Options::new(&flags)?)),
+        Parsed::Run(..) => return Err("only flags are accepted; see --help".into()),
+        Parsed::Help(path) => print!("{}\n\n{}", COMMAND.about, cli::help::usage(&path)),
+        Parsed::Words(words) => print!("{words}"),
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Executes runs with consecutive seeds, until the limit is reached or a run fails.
+fn simulate(options: &Options) -> ExitCode {
+    let start = Instant::now();
+    let mut reported_at = start;
+    let mut sum = Summary::default();
+    let mut runs = 0;
+
+    while !options.limit.is_reached(runs, start.elapsed()) {
+        let seed = options.first_seed.wrapping_add(runs);
+        match options.cluster(seed).execute() {
+            Ok(summary) => sum += summary,
+            Err(failure) => {
+                println!("{failure}");
+                if runs > 0 {
+                    println!("after {runs} runs and {:?}: {sum:?}", start.elapsed());
+                }
+                return ExitCode::FAILURE;
             }
-            _ => return Err(format!("unknown flag {flag}")),
+        }
+        runs += 1;
+
+        if reported_at.elapsed() >= PROGRESS_INTERVAL {
+            reported_at = Instant::now();
+            eprintln!("{runs} runs in {:.0?}, none failed", start.elapsed());
         }
     }
-    if args.seed.is_none() && args.minutes.is_none() {
-        Err("--seed or --minutes is required".into())
-    } else {
-        Ok(args)
-    }
+
+    println!("{runs} runs from seed {} in {:?}: {sum:?}", options.first_seed, start.elapsed());
+    ExitCode::SUCCESS
 }

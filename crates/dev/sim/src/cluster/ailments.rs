@@ -45,7 +45,8 @@ impl World {
     /// Lets the clock of a member jump against the others. Either its ticks come all at once, or its machine is frozen
     /// together with its monotonic clock.
     pub fn jump_clock(&mut self, id: u64) -> Result<(), String> {
-        let (now_ms, frozen_ms) = (self.now_ms(), self.rng.below(4000));
+        let now_ms = self.now_ms();
+        let frozen_ms = self.rng.below(4000);
         let Some(member) = self.members.get_mut(&id).filter(|m| m.paused_until_ms <= now_ms) else {
             return Ok(());
         };

@@ -21,11 +21,11 @@ use replica::PinRequest;
 
 use super::bucket::Bucket;
 use super::world::World;
-use crate::boot;
 use crate::ledger::Ledger;
 use crate::model::Model;
 use crate::process::{Halt, Process};
 use crate::rng::Rng;
+use crate::{Mutation, boot};
 
 const INTERVAL_MS: u64 = 100;
 const RETENTION_MS: u64 = 6000;
@@ -81,15 +81,18 @@ struct ProcessSource<'a> {
 impl Backup {
     /// Runs the earlier cluster and returns its backup.
     pub fn new(seed: u64) -> Result<Backup, String> {
-        let (bucket, keys) = (Bucket::new(seed), Keys::parse(&Keys::format([1; 32]).1)?);
+        let bucket = Bucket::new(seed);
+        let keys = Keys::parse(&Keys::format([1; 32]).1)?;
         let mut world = World::new(!seed, None, false)?;
         // Real request ids contain the time, so no request of two clusters is the same.
         world.clients.next_id = 1 << 20;
         world.backup = Some(Backup::with(bucket, keys));
         world.run_with_faults(EARLIER_STEPS)?;
+
         let backup = world.backup.take().ok_or("no backup")?;
         backup.bucket.stop_faults();
         let timelines = backup.bucket.list("timelines", "").map_err(|error| error.to_string())?.len() as u64;
+
         // During an outage at the start, the new cluster passes the last index of the earlier one.
         backup.bucket.failure_interval.set(seed % 2);
         Ok(Backup {
@@ -102,20 +105,18 @@ impl Backup {
     }
 
     fn with(bucket: Bucket, keys: Keys) -> Backup {
-        let (shippers, is_forgetful, clock_errors_ms, positions, committed_ms, clock_offset_ms, earlier) =
-            Default::default();
         Backup {
             bucket,
             keys,
-            shippers,
-            is_forgetful,
+            shippers: BTreeMap::new(),
+            is_forgetful: false,
             has_wrong_clocks: true,
             has_wrong_revisions: false,
-            clock_errors_ms,
-            positions,
-            committed_ms,
-            clock_offset_ms,
-            earlier,
+            clock_errors_ms: BTreeMap::new(),
+            positions: BTreeMap::new(),
+            committed_ms: Vec::new(),
+            clock_offset_ms: 0,
+            earlier: None,
         }
     }
 
@@ -135,9 +136,9 @@ impl Backup {
         let archive = Archive { objects: &self.bucket.frozen(), keys: &self.keys };
         let earlier = self.earlier.as_ref().map_or(0, |(last, _)| *last);
         for span in Catalog::read(archive)?.spans.iter().filter(|span| span.timeline > earlier) {
-            if self.committed_ms[span.first.index as usize] + RETENTION_MS > now_ms
-                && archive.objects.get(&format!("{:06}/bases/00000001", span.timeline))?.is_none()
-            {
+            let is_within_period = self.committed_ms[span.first.index as usize] + RETENTION_MS > now_ms;
+            let first_base = format!("{:06}/bases/00000001", span.timeline);
+            if is_within_period && archive.objects.get(&first_base)?.is_none() {
                 return Err(Error::Failed(format!(
                     "retention has deleted a base of timeline {} too early",
                     span.timeline
@@ -145,6 +146,18 @@ impl Backup {
             }
         }
         Ok(())
+    }
+
+    /// Returns whether `warning` reports something that has not happened, provided that the store loses no data.
+    fn is_false_alarm(&self, warning: &Warning) -> bool {
+        match warning {
+            Warning::Gap { .. } | Warning::EntriesPurged(_) | Warning::OtherHistory { .. } => false,
+            Warning::ClockJumped(_) | Warning::Shortened(_) => !self.has_wrong_clocks,
+            Warning::StoreChanged(_)
+            | Warning::Broken(_)
+            | Warning::HistoryLost(_)
+            | Warning::Unshared(_) => true,
+        }
     }
 
     /// Drops the shipper of a process, and the files that it has pinned.
@@ -155,15 +168,20 @@ impl Backup {
     /// Checks all spans. Returns them, and the number of states that were compared.
     fn check(&self, ledger: &Ledger, rng: &mut Rng) -> Result<(Vec<Span>, u64), Error> {
         let archive = Archive { objects: &self.bucket, keys: &self.keys };
-        let (scratch, catalog) = (scratch(), Catalog::read(archive)?);
-        pitr::verify(archive, &catalog, &scratch, &mut |_| ())?.problems.pop().map_or(Ok(()), Err)?;
+        let scratch = scratch();
+        let catalog = Catalog::read(archive)?;
+        if let Some(problem) = pitr::verify(archive, &catalog, &scratch, &mut |_| ())?.problems.pop() {
+            return Err(problem);
+        }
+
         let mut states = 0;
         for span in &catalog.spans {
             let earlier = self.earlier.as_ref().filter(|(last, _)| span.timeline <= *last);
             let ledger = earlier.map_or(ledger, |(_, ledger)| ledger);
             let mut check = |replay: &Replay<'_>, is_at_target: bool| {
                 states += 1;
-                let (mark, found) = (replay.mark(), Model::from_store(&replay.store().reader())?);
+                let mark = replay.mark();
+                let found = Model::from_store(&replay.store().reader())?;
                 ledger.check_model(mark.index, &found)?;
                 if is_at_target {
                     Ok(())
@@ -171,6 +189,7 @@ impl Backup {
                     Err(format!("a replay misses its target and ends at {mark:?}"))
                 }
             };
+
             let mut replay =
                 Replay::to(archive, span, Target::Index(span.first.index), &scratch, &mut |_| ())?;
             for index in span.first.index..=span.last.index {
@@ -180,9 +199,10 @@ impl Backup {
             check(&replay, replay.mark().term == span.last.term).map_err(Error::Failed)?;
             let last_revision = replay.mark().revision;
             drop(replay);
+
             for _ in 0..span.base_count() {
-                let revision = span.first.revision
-                    + rng.below(span.last.revision.abs_diff(span.first.revision) + 1) as i64;
+                let revisions = span.last.revision.abs_diff(span.first.revision) + 1;
+                let revision = span.first.revision + rng.below(revisions) as i64;
                 let replay = Replay::to(archive, span, Target::Revision(revision), &scratch, &mut |_| ());
                 if self.has_wrong_revisions && revision > last_revision && replay.is_err() {
                     continue;
@@ -195,6 +215,25 @@ impl Backup {
     }
 }
 
+/// Returns the shipper of a member that has started, which continues at `position`.
+fn start_shipper(id: u64, position: Option<Position>, mutation: Option<Mutation>) -> (Shipper, Local) {
+    let options = boot::store_options(id);
+    let policy = Policy {
+        cluster_id: options.cluster_id,
+        options: ApplyOptions::new(&options),
+        interval_ms: INTERVAL_MS,
+        base_interval_ms: RETENTION_MS / 3,
+        retention_ms: RETENTION_MS,
+        object_bytes: 16 << 10,
+        sample_bytes: 1 << 20,
+    };
+    let mut shipper = Shipper::new(policy, position);
+    shipper.inject(mutation);
+
+    let local = Local { tail: wal::Tail::new(boot::WAL_DIR.into()), marks: Marks::default(), copy: None };
+    (shipper, local)
+}
+
 fn scratch() -> Scratch {
     Scratch { disk: Arc::new(MemDisk::new(0)), path: "/db".into(), options: boot::backend_options() }
 }
@@ -203,21 +242,24 @@ impl World {
     /// Sometimes changes the health of the store or a clock, or steps a shipper.
     pub fn step_backup(&mut self) -> Result<(), String> {
         let Some(backup) = &self.backup else { return Ok(()) };
+
         if self.rng.once_in(2000) {
             backup.bucket.failure_interval.set(*self.rng.pick(&[0, 100, 30, 10, 1]));
         }
+
         if backup.is_forgetful && self.faults_enabled && self.rng.once_in(700) {
             let loss = backup.bucket.forget();
             self.trace(0, || format!("backup: the store {loss}"));
         }
+
         if self.rng.once_in(500)
             && let Some((id, backup)) = self.random_running_member().zip(self.backup.as_mut())
             && backup.has_wrong_clocks
         {
-            backup
-                .clock_errors_ms
-                .insert(id, *self.rng.pick(&[0, 0, 0, 300, -5000, 5000, -1 << 32, 1 << 32]));
+            let error_ms = *self.rng.pick(&[0, 0, 0, 300, -5000, 5000, -1 << 32, 1 << 32]);
+            backup.clock_errors_ms.insert(id, error_ms);
         }
+
         match self.random_running_member().filter(|_| self.rng.once_in(10)) {
             Some(id) if self.members[&id].paused_until_ms <= self.now_ms() => self.step_shipper(id),
             _ => Ok(()),
@@ -225,40 +267,31 @@ impl World {
     }
 
     fn step_shipper(&mut self, id: u64) -> Result<(), String> {
-        let (now_ms, committed) = (self.now_ms(), self.ledger.committed_count());
+        let now_ms = self.now_ms();
+        let committed = self.ledger.committed_count();
         let (Some(backup), Some(member)) = (&mut self.backup, self.members.get_mut(&id)) else {
             return Ok(());
         };
         let Some(process) = &mut member.process else { return Ok(()) };
+
         let peers = backup.shippers.iter().filter(|(other, _)| **other != id);
         let peers = peers
             .filter_map(|(other, (shipper, _))| Some((other.to_string(), shipper.position()?.clone())))
             .collect();
-        let (shipper, local) = backup.shippers.entry(id).or_insert_with(|| {
-            let options = boot::store_options(id);
-            let policy = Policy {
-                cluster_id: options.cluster_id,
-                options: ApplyOptions::new(&options),
-                interval_ms: INTERVAL_MS,
-                base_interval_ms: RETENTION_MS / 3,
-                retention_ms: RETENTION_MS,
-                object_bytes: 16 << 10,
-                sample_bytes: 1 << 20,
-            };
-            let mut shipper = Shipper::new(policy, backup.positions.get(&id).cloned());
-            shipper.inject(self.mutation);
-            (
-                shipper,
-                Local { tail: wal::Tail::new(boot::WAL_DIR.into()), marks: Marks::default(), copy: None },
-            )
-        });
+        let (shipper, local) = backup
+            .shippers
+            .entry(id)
+            .or_insert_with(|| start_shipper(id, backup.positions.get(&id).cloned(), self.mutation));
+
         local.copy.take_if(|_| self.faults_enabled && self.rng.once_in(100));
-        let (now_ms, before) = (now_ms + backup.clock_offset_ms, shipper.status());
+        let now_ms = now_ms + backup.clock_offset_ms;
+        let before = shipper.status();
         backup.committed_ms.resize(committed as usize + 1, now_ms);
         let deleted = backup.bucket.deleted.get();
+
         // Each member believes for a while that its database differs.
-        let differs = self.faults_enabled && (now_ms / 3000 + id).is_multiple_of(7)
-            || process.applier.database().data_status().is_suspect();
+        let pretends_to_differ = self.faults_enabled && (now_ms / 3000 + id).is_multiple_of(7);
+        let differs = pretends_to_differ || process.applier.database().data_status().is_suspect();
         backup.has_wrong_revisions |= process.is_damaged;
         let mut source = ProcessSource {
             process,
@@ -272,8 +305,12 @@ impl World {
             differs,
             halt: None,
         };
+
         let result = shipper.step(Archive { objects: &backup.bucket, keys: &backup.keys }, &mut source);
-        let (halt, status, warnings) = (source.halt, shipper.status(), shipper.take_warnings());
+        let halt = source.halt;
+        let status = shipper.status();
+        let warnings = shipper.take_warnings();
+
         let mut verdict = Ok(());
         if let Some(claim) = status.restorable.filter(|_| status.restorable != before.restorable) {
             backup.positions.extend(shipper.position().map(|position| (id, position.clone())));
@@ -281,20 +318,13 @@ impl World {
             self.summary.restored_states += 1;
         }
         if !backup.is_forgetful {
-            let is_false = |warning: &&Warning| match warning {
-                Warning::Gap { .. } | Warning::EntriesPurged(_) | Warning::OtherHistory { .. } => false,
-                Warning::ClockJumped(_) | Warning::Shortened(_) => !backup.has_wrong_clocks,
-                Warning::StoreChanged(_)
-                | Warning::Broken(_)
-                | Warning::HistoryLost(_)
-                | Warning::Unshared(_) => true,
-            };
-            if let Some(warning) = warnings.iter().find(is_false) {
+            if let Some(warning) = warnings.iter().find(|warning| backup.is_false_alarm(warning)) {
                 verdict = Err(Error::Failed(format!("false alarm: {warning}")));
             } else if backup.bucket.deleted.get() > deleted {
                 verdict = verdict.and(backup.check_retention(now_ms));
             }
         }
+
         if status != before || result.is_err() || !warnings.is_empty() {
             self.trace(id, || format!("backup: {status:?}, {result:?}, {warnings:?}"));
         }
@@ -302,13 +332,14 @@ impl World {
         halt.map_or(Ok(()), |halt| self.handle_exit(id, halt))
     }
 
-    /// Checks that all that the store offers can be restored. Returns the last index of the newest timeline.
+    /// Checks that every state in the store can be restored. Returns the last index of the newest timeline.
     pub fn check_backup(&mut self) -> Result<Option<u64>, String> {
         let Some(backup) = &self.backup else { return Ok(None) };
         backup.bucket.stop_faults();
         if backup.is_forgetful {
             return Ok(None);
         }
+
         let (spans, states) =
             backup.check(&self.ledger, &mut self.rng).map_err(|error| format!("backup: {error}"))?;
         self.summary.restored_states += states;
@@ -322,10 +353,11 @@ impl World {
             let Some(backup) = &mut self.backup else { return Ok(()) };
             backup.bucket.stop_faults();
             backup.clock_offset_ms += INTERVAL_MS;
-            Vec::from_iter(self.members.keys().copied())
-                .into_iter()
-                .try_for_each(|id| self.step_shipper(id))?;
+            for id in Vec::from_iter(self.members.keys().copied()) {
+                self.step_shipper(id)?;
+            }
         }
+
         let mut last = self.check_backup()?;
         if let Some(backup) = self.backup.as_ref().filter(|backup| backup.is_forgetful) {
             let statuses = backup.shippers.values().map(|(shipper, _)| shipper.status());
@@ -333,6 +365,7 @@ impl World {
             let restored = claim.map(|(_, timeline)| backup.restore(&self.ledger, timeline, Target::Latest));
             last = restored.transpose().map_err(|error| format!("the backup has not healed: {error}"))?;
         }
+
         match (last, self.ledger.committed_count()) {
             (Some(last), committed) if last == committed => Ok(()),
             // Disputed members give no base to a new timeline.
@@ -345,7 +378,7 @@ impl World {
 impl ProcessSource<'_> {
     /// Fails like a wait for the WAL that times out.
     fn require_synced(&self, index: Index) -> Result<(), Error> {
-        self.process.is_synced(index).then_some(()).ok_or(Error::Failed("the WAL is behind".into()))
+        if self.process.is_synced(index) { Ok(()) } else { Err(Error::Failed("the WAL is behind".into())) }
     }
 }
 
@@ -372,7 +405,8 @@ impl Source for ProcessSource<'_> {
 
     fn mark(&mut self) -> Result<Mark, Error> {
         let store = self.process.store();
-        let (index, term) = (store.consistent_index(), store.consistent_term());
+        let index = store.consistent_index();
+        let term = store.consistent_term();
         let mark = Mark { index, term, revision: store.revision(), time_ms: self.now_ms };
         self.local.marks.add(mark, self.steady_ms);
         Ok(mark)
@@ -413,9 +447,10 @@ impl Source for ProcessSource<'_> {
 
     fn pin_copy(&mut self) -> Result<(), Error> {
         self.require_synced(self.process.applier.index())?;
+
         let (sender, receiver) = mpsc::channel();
-        let (index, deliver) =
-            (self.process.applier.index(), Box::new(move |pinned| drop(sender.send(pinned))));
+        let index = self.process.applier.index();
+        let deliver = Box::new(move |pinned| drop(sender.send(pinned)));
         self.halt = self.process.pin(PinRequest { member: u64::MAX, index, with_copy: true, deliver }).err();
         self.local.copy = receiver.try_recv().ok().and_then(|pinned| pinned.copy).map(Arc::new);
         Ok(())

@@ -32,6 +32,7 @@ impl World {
             let identity = self.members[&id].identity;
             let disk = self.members[&id].disk.copy_after_crash(seed);
             disk.set_capacity(None);
+
             self.lose_sector(&copy(&disk), identity)?;
             self.lose_pages(&copy(&disk), identity)?;
             raw_damage::run_trials(&copy(&disk), identity, seed, &mut self.summary)?;
@@ -63,27 +64,33 @@ impl World {
             restored.applied.next()..=restored.hard_state.commit.min(Index(self.ledger.committed_count()));
         let entries =
             Vec::from_iter(restored.entries.into_iter().filter(|entry| known.contains(&entry.index)));
-        let (path, page_bytes) = (boot::database(disk).path(), boot::backend_options().page_size as usize);
+
+        let path = boot::database(disk).path();
+        let page_bytes = boot::backend_options().page_size as usize;
         let mut images = vec![read(disk, &path)?];
         for half in entries.chunks(entries.len().div_ceil(2).max(1)) {
             apply(&mut store, half)?;
             images.push(read(disk, &path)?);
         }
-        let (revision, newest) = (store.revision(), images.pop().unwrap_or_default());
+        let revision = store.revision();
+        let newest = images.pop().unwrap_or_default();
         let is_covered = boot::is_covered(&store);
         drop(store);
+
         for (id, page) in (0_u64..).zip(newest.chunks(page_bytes)) {
             let zeros = vec![0; page_bytes];
-            let mut versions =
+            let versions =
                 images.iter().rev().map(|image| image.chunks(page_bytes).nth(id as usize).unwrap_or(&zeros));
-            let Some((age, old)) = versions.by_ref().enumerate().find(|(_, old)| *old != page) else {
+            let Some((age, old)) = versions.enumerate().find(|(_, old)| *old != page) else {
                 continue;
             };
+
             let betrayed = copy(disk);
             if self.rng.once_in(2) {
                 let _ = betrayed.remove(&Path::new(SNAP_DIR).with_file_name("outline.0"));
             }
             overwrite(&betrayed, &path, old, id as usize * page_bytes)?;
+
             let Some(started) = self.start_betrayed(&betrayed, identity)? else { continue };
             let Err(what) = self.ledger.check_harmless(&started.store) else { continue };
             // A stale node has a valid checksum, and only the last commit has fingerprints. A stale overflow page does not
@@ -104,16 +111,19 @@ impl World {
     /// Fills a sector of the last segment with zeros.
     fn lose_sector(&mut self, disk: &MemDisk, identity: Identity) -> Result<()> {
         let intact = boot::boot(disk, identity, false, &mut self.rng, None)?.restored;
+
         let mut records = Vec::new();
         wal::records(disk, Path::new(WAL_DIR), |record| records.push(record))?;
         let Some(last) = records.last() else { return Ok(()) };
         let sectors = last.offset / SECTOR_BYTES as u64;
         let start = (1 + self.rng.below(sectors.max(1))) as usize * SECTOR_BYTES;
         overwrite(disk, &last.file, &[0; SECTOR_BYTES], start)?;
+
         let Some(StartedMember { restored, store, .. }) = self.start_betrayed(disk, identity)? else {
             return Ok(());
         };
         self.ledger.check_start(&restored, &store)?;
+
         let later = records
             .iter()
             .filter(|record| record.file == last.file && record.offset as usize >= start + SECTOR_BYTES);
@@ -150,6 +160,7 @@ impl World {
             let identity = self.members[&id].identity;
             let StartedMember { mut store, restored, .. } =
                 boot::boot(&disk, identity, false, &mut self.rng, None)?;
+
             let mut own = store.members().clone();
             let unapplied = restored
                 .entries
@@ -158,6 +169,7 @@ impl World {
             for (_, change) in unapplied.flat_map(wal::codec::conf_change_of) {
                 own.replay_within(&change, store.options_mut().learners_max);
             }
+
             if own.voters().eq([id]) {
                 // It would elect itself, and the ledger knows only one cluster.
                 let bootstrapped = boot::database(&disk).load_status()?.log_status.bootstrapped;
@@ -176,12 +188,15 @@ impl World {
                 self.trace(id, || "--- returns with an empty or older disk".into());
                 self.end_process(id);
                 let member = self.members.get_mut(&id).ok_or("no such member")?;
-                (member.disk, member.is_betrayed, member.starts_ms) = (disk, true, 0);
+                member.disk = disk;
+                member.is_betrayed = true;
+                member.starts_ms = 0;
                 member.lost_log = std::mem::take(&mut member.log_model);
                 member.log_model.reset(&restored);
                 victims.push((id, self.matched(leader, id)));
             }
         }
+
         let until_ms = self.now_ms() + NOTICE_MS;
         while let Some((id, acknowledged)) =
             victims.iter().find(|(id, _)| self.members[id].departure.is_none())
@@ -198,11 +213,15 @@ impl World {
             if self.now_ms() > until_ms {
                 return Err(format!("member {id} goes on without entries that it has acknowledged").into());
             }
+
             self.run_timers()?;
-            (0..8).for_each(|_| self.deliver());
+            for _ in 0..8 {
+                self.deliver();
+            }
             let is_busy = self.step_all_members()?;
             self.advance_time(if is_busy { 1 } else { 10 });
         }
+
         for (id, _) in victims {
             let loss = boot::database(&copy(&self.members[&id].disk)).load_status()?.log_status.loss;
             if loss.map(|loss| (loss.leader.0, loss.term)) != Some(leadership) {
@@ -213,6 +232,7 @@ impl World {
         Ok(())
     }
 
+    /// Returns the leader with the highest term, and that term.
     pub fn leadership(&self) -> Option<(u64, raft::Term)> {
         let states = self
             .members

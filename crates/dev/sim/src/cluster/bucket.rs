@@ -39,11 +39,14 @@ impl Bucket {
 
     /// Injects a loss, and describes it.
     pub fn forget(&self) -> String {
-        let (mut rng, mut objects, mut other) =
-            (self.rng.borrow_mut(), self.objects.borrow_mut(), self.other.borrow_mut());
+        let mut rng = self.rng.borrow_mut();
+        let mut objects = self.objects.borrow_mut();
+        let mut other = self.other.borrow_mut();
+
         let kind = *rng.pick(&["/log/", "/log/", "/parts/", "/bases/", "timelines/"]);
         let recent = Vec::from_iter(objects.keys().rev().filter(|name| name.contains(kind)).take(4).cloned());
         let name = if recent.is_empty() { String::new() } else { rng.pick(&recent).clone() };
+
         match rng.below(8) {
             0 => {
                 *other = std::mem::take(&mut objects);
@@ -69,7 +72,8 @@ impl Bucket {
     }
 
     fn transmit(&self) -> Result<(), Error> {
-        let (mut rng, interval) = (self.rng.borrow_mut(), self.failure_interval.get());
+        let mut rng = self.rng.borrow_mut();
+        let interval = self.failure_interval.get();
         if interval == 0 {
             return Ok(());
         }

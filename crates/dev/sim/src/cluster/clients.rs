@@ -101,6 +101,7 @@ impl Clients {
         if self.waiting[at].is_some() {
             return None;
         }
+
         let id = self.id();
         let (register, request) = if rng.once_in(3) {
             (None, Request::Propose(workload::request(rng, self.keys, id, revision, TTL_MAX_S)))
@@ -109,12 +110,14 @@ impl Clients {
             let (op, request) = self.register_request(id, key, rng);
             (Some((key, op)), request)
         };
+
         let line = match (&register, &request) {
             (Some((key, op)), _) => format!("{} {op:?}", REGISTERS[*key]),
             (None, Request::Propose(data)) => workload::describe(data),
             (None, Request::Read(key)) => format!("{key:?}"),
         };
-        let (called, deadline_ms) = (self.next_time(), now_ms + rng.pick(&TIMEOUTS_MS));
+        let called = self.next_time();
+        let deadline_ms = now_ms + rng.pick(&TIMEOUTS_MS);
         self.waiting[at] =
             Some(PendingRequest { id, member, deadline_ms, called, floor: self.newest, register });
         Some((id, request, line))
@@ -155,10 +158,12 @@ impl Clients {
         let Some(waiting) = self.waiting.iter_mut().find(|w| is_answered(w)).and_then(Option::take) else {
             return Ok(false);
         };
+
         let Some((revision, op)) = interpret_reply(reply, waiting.register.map(|(_, op)| op))? else {
             return Ok(true);
         };
         self.replies += 1;
+
         if revision < waiting.floor {
             let floor = waiting.floor;
             return Err(format!(
@@ -166,6 +171,7 @@ impl Clients {
             ));
         }
         self.newest = self.newest.max(revision);
+
         let (Some((key, _)), Some(op)) = (waiting.register, op) else { return Ok(true) };
         self.reads += u64::from(matches!(op, Op::Read(_)));
         self.last_seen[key] = match op {
@@ -185,6 +191,7 @@ impl Clients {
                 self.abandon(&waiting);
             }
         }
+
         let mut undecided = 0;
         for (name, calls) in REGISTERS.iter().zip(&self.histories) {
             match linearizability::check(calls) {
@@ -249,8 +256,7 @@ fn interpret_reply(reply: &Reply, requested: Option<Op>) -> Result<Option<(i64, 
 }
 
 fn value(kv: Option<&KeyValue>) -> Result<Value, String> {
-    kv.map(|kv| std::str::from_utf8(&kv.value).ok().and_then(|text| text.parse().ok()))
-        .map_or(Ok(None), |number| {
-            number.map(Some).ok_or_else(|| "the value of a register is not a number".into())
-        })
+    let Some(kv) = kv else { return Ok(None) };
+    let number = std::str::from_utf8(&kv.value).ok().and_then(|text| text.parse().ok());
+    number.map(Some).ok_or_else(|| "the value of a register is not a number".into())
 }

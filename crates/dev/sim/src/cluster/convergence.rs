@@ -29,11 +29,14 @@ impl World {
                 self.converge("after a minority was sick", |_| true)?;
                 self.check_links_recover()?;
             }
+
             self.check_members_equal()?;
+
             self.advance_time(LEASE_EXPIRY_MS);
             self.trace(0, || "time advances by one minute".into());
             self.converge("when leases end", |world| world.ledger.latest_model().leases.is_empty())?;
             self.check_members_equal()?;
+
             self.settle_backup()?;
             if self.fleet.is_used() && self.damage.is_some() {
                 self.return_with_older_volume().map_err(|error| error.0)?;
@@ -42,6 +45,7 @@ impl World {
                 self.return_with_old_disks().map_err(|error| error.0)?;
             }
         }
+
         self.summary.undecided += self.clients.check()?;
         history::locks::check(&self.locks.leases(self.now_ms()))?;
         Ok(self.summarize())
@@ -52,6 +56,7 @@ impl World {
         self.faults_enabled = false;
         self.network.stop_faults(self.now_ms());
         self.transport.stop_faults(self.now_ms());
+
         let ids: Vec<u64> = self.members.keys().copied().collect();
         for id in ids {
             let must_restart = self.members.get(&id).is_some_and(|m| m.has_disk_fault || m.process.is_none());
@@ -77,17 +82,21 @@ impl World {
             if self.step_all_members()? {
                 continue;
             }
+
             if !self.probe_answered() && next_probe_ms <= self.now_ms() {
                 next_probe_ms = self.now_ms() + REQUEST_TIMEOUT_MS;
                 self.send_probe();
             }
             self.reconnect_watchers()?;
-            if self.probe_answered() && self.damaged_member().is_none() && self.is_settled() && is_done(self)
-            {
-                return self.watchers.check_complete(&self.ledger).map(|()| true);
+
+            let has_converged = self.probe_answered() && self.damaged_member().is_none() && self.is_settled();
+            if has_converged && is_done(self) {
+                self.watchers.check_complete(&self.ledger)?;
+                return Ok(true);
             }
             self.advance_time(10);
         }
+
         if self.has_lost_quorum() || self.is_beyond_repair() {
             self.summary.quorum_lost += 1;
             return Ok(false);
@@ -108,6 +117,7 @@ impl World {
         })
     }
 
+    /// Lets each member take one step. Returns whether any of them had something to do.
     pub fn step_all_members(&mut self) -> Result<bool, String> {
         let ids: Vec<u64> = self.members.keys().copied().collect();
         let mut any = false;
@@ -130,7 +140,9 @@ impl World {
         if ids.is_empty() {
             return;
         }
-        let (id, request_id) = (*self.rng.pick(&ids), self.clients.id());
+
+        let id = *self.rng.pick(&ids);
+        let request_id = self.clients.id();
         self.probe = Some((id, request_id, false));
         self.trace(id, || format!("receives probe {request_id}"));
         if let Some(process) = self.members.get_mut(&id).and_then(|m| m.process.as_mut()) {
@@ -148,6 +160,7 @@ impl World {
                 }
             }
         }
+
         if ids.is_empty() {
             return Ok(());
         }
@@ -191,7 +204,8 @@ impl World {
             let Some(process) = &member.process else {
                 return format!("\n  m{id} is down: {:?} {:?}", member.departure, member.fault);
             };
-            let (soft, raft) = (process.node().raft().soft_state(), process.node().raft());
+            let soft = process.node().raft().soft_state();
+            let raft = process.node().raft();
             let peers: Vec<_> =
                 raft.progress().map(|p| (p.id, p.matched, p.next, p.state, p.paused)).collect();
             format!(
@@ -209,7 +223,10 @@ impl World {
 
     fn summarize(&mut self) -> Summary {
         let ids: Vec<u64> = self.members.keys().copied().collect();
-        ids.into_iter().for_each(|id| self.end_process(id));
+        for id in ids {
+            self.end_process(id);
+        }
+
         Summary {
             seconds: self.now_ms() / 1000,
             leaders: self.ledger.leader_count(),

@@ -65,7 +65,9 @@ impl Damage {
 
     /// Closes the files that a process has pinned.
     pub fn process_ended(&mut self, id: u64) {
-        self.members.iter_mut().for_each(|(member, integrity)| integrity.process_ended(id, *member == id));
+        for (member, integrity) in &mut self.members {
+            integrity.process_ended(id, *member == id);
+        }
     }
 }
 
@@ -116,28 +118,31 @@ impl World {
             true => voters.len() < 2 || !self.has_intact_quorum(),
             false => voters.len() < 3 || voters.iter().any(is_lost),
         };
-        self.has_damage(Kind::Values)
-            && self.damage.as_ref().is_some_and(|damage| {
-                voters.iter().any(|id| damage.victims.contains(id)) || self.damaged_member().is_some()
-            })
-            && (lacks_members || !voters.iter().any(is_current))
+
+        if !self.has_damage(Kind::Values) {
+            return false;
+        }
+        let has_victim = voters.iter().any(|id| self.is_damaged(*id)) || self.damaged_member().is_some();
+        has_victim && (lacks_members || !voters.iter().any(is_current))
     }
 
     /// Returns whether a dispute lasts until the operator removes a member that has lost its disk.
     pub fn disputes_with_lost_member(&self) -> bool {
-        self.lost_opponent().is_some()
+        self.lost_member_in_dispute().is_some()
     }
 
-    fn lost_opponent(&self) -> Option<u64> {
-        let opponents =
-            self.members.keys().filter_map(|id| self.data_status(*id)).flat_map(|own| own.opponents);
-        let mut listed = opponents.filter(|(id, _)| self.ledger.latest_model().members.contains_key(id));
-        listed.find(|(id, _)| self.members[id].departure.is_some()).map(|(id, _)| id)
+    /// Returns a member of the cluster that has lost its disk, and whose data another member disputes.
+    fn lost_member_in_dispute(&self) -> Option<u64> {
+        let statuses = self.members.keys().filter_map(|id| self.data_status(*id));
+        let mut disputed = statuses.flat_map(|own| own.opponents).map(|(id, _)| id);
+        disputed.find(|id| {
+            self.ledger.latest_model().members.contains_key(id) && self.members[id].departure.is_some()
+        })
     }
 
     /// Plays the operator, because the leader changes no members during a dispute.
-    fn remove_lost_opponent(&mut self, proposer: u64) {
-        if let Some(id) = self.lost_opponent() {
+    fn remove_lost_member_in_dispute(&mut self, proposer: u64) {
+        if let Some(id) = self.lost_member_in_dispute() {
             self.propose_conf_change(proposer, raft::ConfChangeKind::RemoveNode, id, Vec::new());
         }
     }
@@ -148,9 +153,11 @@ impl World {
         if let Some(id) = damage.cramped.take_if(|_| !self.faults_enabled || self.rng.once_in(3000)) {
             self.members[&id].disk.set_capacity(None);
         }
+
         let may_damage =
             damage.kind != Kind::Nothing && self.faults_enabled && self.damaged_member().is_none();
         self.inject_unusable_files().map_err(|error| error.0)?;
+
         let Some(id) = self.random_running_member() else { return self.step_integrity() };
         if may_damage && !self.keeps_good_copy(id) && self.rng.once_in(1000) && self.fleet_admits_damage(id) {
             self.damage_database(id).map_err(|error| error.0)?;
@@ -164,8 +171,9 @@ impl World {
         {
             self.invite_snapshot(id);
         } else if self.fleet.is_used() && !self.faults_enabled && self.rng.once_in(500) {
-            self.remove_lost_opponent(id);
+            self.remove_lost_member_in_dispute(id);
         }
+
         self.step_integrity()
     }
 
@@ -195,6 +203,7 @@ impl World {
             .keys()
             .filter_map(|other| self.data_status(*other))
             .any(|other| other.opponents.contains_key(&id));
+
         if is_disputed || (is_unaware && !self.faults_enabled && (is_accused || !self.flips_bits())) {
             let marked = boot::database(&self.members[&id].disk).mark_damaged();
             self.trace(id, || format!("--- the operator marks the database: {marked:?}"));
@@ -203,6 +212,7 @@ impl World {
 
     fn damage_database(&mut self, id: u64) -> Result<(), BootError> {
         self.cut_power(id);
+
         let disk = self.members[&id].disk.clone();
         // Unlike real damage, these writes need space.
         disk.set_capacity(None);
@@ -210,6 +220,7 @@ impl World {
             if self.flips_bits() { flip_or_remove(&disk, &mut self.rng)? } else { change_values(&disk)? };
         self.trace(id, || format!("--- {line}"));
         self.note_damaged_database(id);
+
         let Some(damage) = &mut self.damage else { return Ok(()) };
         // The member does not look at its data before its next compaction, as if the damage had come while it ran.
         damage.members.entry(id).or_default().idle_until_ms =
@@ -235,6 +246,7 @@ impl World {
             process.input(node::Input::TransferLeader { to: raft::MemberId(id) });
             process.input(node::Input::ForceSnapshot);
         }
+
         let other = *self.rng.pick(&running);
         let are_all_up = self.ledger.latest_model().members.keys().all(|id| running.contains(id));
         if are_all_up && other != KEEPER && !self.is_damaged(other) && self.rng.once_in(2) {
@@ -246,16 +258,24 @@ impl World {
 
     /// Returns whether a member that has just started has a damaged database.
     pub fn starts_damaged(&mut self, id: u64, store: &Store) -> Result<bool, String> {
-        let (source_was_good, is_changed) = (self.finish_repair(id), boot::is_altered(store));
+        let source_was_good = self.finish_repair(id);
+        let is_changed = boot::is_altered(store);
         if source_was_good == Some(true) && is_changed {
             return Err(format!("member {id} is damaged after its repair"));
         }
+
         let is_damaged =
             if self.flips_bits() { self.is_damaged(id) && source_was_good.is_none() } else { is_changed };
         if let Some(damage) = &mut self.damage {
-            _ = if is_damaged { damage.victims.insert(id) } else { damage.victims.remove(&id) };
+            if is_damaged {
+                damage.victims.insert(id);
+            } else {
+                damage.victims.remove(&id);
+            }
         }
-        self.begin_schedule(id).map(|()| is_damaged)
+
+        self.begin_schedule(id)?;
+        Ok(is_damaged)
     }
 
     /// Counts a member as damaged if a damaged snapshot has replaced its database, which it has then failed to load.
@@ -277,14 +297,17 @@ impl World {
         else {
             return Ok(false);
         };
+
         for outgoing in out.iter() {
             if let Outgoing::Snapshot(message, _) = outgoing {
                 check_snapshot(process, message.to)?;
             }
         }
+
         if !process.is_damaged {
             return Ok(false);
         }
+
         damage.victims.insert(id);
         out.retain(|outgoing| {
             let Outgoing::Snapshot(message, _) = outgoing else { return true };
@@ -297,6 +320,7 @@ impl World {
             }
             spreads
         });
+
         if damage.kind == Kind::Values && !boot::is_altered(process.store()) {
             // A snapshot has replaced the damage. The checks apply again after a start.
             self.end_process(id);
@@ -305,8 +329,8 @@ impl World {
     }
 }
 
-/// Fails if a suspect member sends a snapshot, unless it is only disputed, and a voter that is no opponent needs one
-/// while entries wait for a quorum.
+/// Fails if a suspect member sends a snapshot. The only exception is a member that is merely disputed: it may send one to
+/// a voter outside of the dispute, while entries wait for a quorum.
 fn check_snapshot(sender: &Process, receiver: raft::MemberId) -> Result<(), String> {
     let data_status = sender.applier.database().data_status();
     let is_voter = sender.store().members().voters().any(|id| id == receiver.0);
@@ -336,7 +360,9 @@ fn change_values(disk: &MemDisk) -> Result<String, BootError> {
 
 /// Changes the peer URLs, which only a digest notices.
 pub(super) fn change_urls(bytes: &mut [u8]) {
-    positions_after(bytes, b"http://").into_iter().for_each(|at| bytes[at] |= 2);
+    for at in positions_after(bytes, b"http://") {
+        bytes[at] |= 2;
+    }
     backend::bolt::reseal(bytes);
 }
 
@@ -347,24 +373,29 @@ fn flip_or_remove(disk: &MemDisk, rng: &mut Rng) -> std::io::Result<String> {
     if rng.once_in(10) {
         return disk.remove_in_steps(&path).map(|()| "database removed".into());
     }
+
     let file = disk.open(&path, Open::write())?;
     let mut bytes = vec![0; file.len()? as usize];
     file.read_exact_at(&mut bytes, 0)?;
+
     // A slightly raised index looks like lost entries of the WAL, which are not repaired.
     let indexes = positions_after(&bytes, backend::schema::meta::CONSISTENT_INDEX);
     let is_spared = |at: &usize| indexes.iter().any(|start| (start + 4..start + 8).contains(at));
     let is_used = |at: &usize| bytes[at.saturating_sub(7)..=*at].iter().any(|byte| ![0, b'.'].contains(byte));
     let targets: Vec<usize> = (0..bytes.len()).filter(|at| is_used(at) && !is_spared(at)).collect();
+
     let flips: Vec<_> = (0..=rng.below(2)).map(|_| (*rng.pick(&targets), 1_u8 << rng.below(8))).collect();
     for &(at, bit) in &flips {
         bytes[at] ^= bit;
     }
+
     let is_resealed = !flips[0].0.is_multiple_of(4);
     if is_resealed {
         backend::bolt::reseal(&mut bytes);
     }
     file.write_at(&bytes, 0)?;
-    file.sync().map(|()| format!("bits flipped: {flips:?}, with valid checksums: {is_resealed}"))
+    file.sync()?;
+    Ok(format!("bits flipped: {flips:?}, with valid checksums: {is_resealed}"))
 }
 
 fn positions_after(bytes: &[u8], text: &[u8]) -> Vec<usize> {

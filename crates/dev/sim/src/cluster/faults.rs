@@ -14,13 +14,14 @@ impl World {
     pub fn inject_fault(&mut self) -> Result<(), String> {
         let Some(id) = self.random_running_member() else { return Ok(()) };
         if self.rng.once_in(4) {
-            // That gives false evidence against a leader.
+            // The other members then get false evidence that a leader is down.
             let down_ms = self.rng.below(300);
             self.restart_proxy(id, down_ms);
         }
         if self.rng.once_in(4) {
             return self.inject_ailment(id);
         }
+
         match self.rng.below(100) {
             0..=19 => self.crash_soon(id),
             20..=27 => {

@@ -19,11 +19,13 @@ impl World {
         if member.full_until_ms.take_if(|until_ms| *until_ms <= now_ms).is_some() {
             member.disk.set_capacity(None);
         }
+
         let is_defragmenting = member.process.as_ref().is_some_and(|process| process.is_defragmenting());
         let ticks = if is_defragmenting { FILL_TICKS / 20 } else { FILL_TICKS };
         if !self.faults_enabled || member.full_until_ms.is_some() || !self.rng.once_in(ticks) {
             return;
         }
+
         let report = match self.mutation {
             Some(Mutation::FreeSpaceIgnored) => SpaceReport::HidesSize,
             Some(Mutation::OverwritesTakenAsFree) => SpaceReport::HidesCopies,
@@ -31,7 +33,9 @@ impl World {
             _ => *self.rng.pick(&[SpaceReport::Exact, SpaceReport::Exact, SpaceReport::HidesSize]),
         };
         let left_max = *self.rng.pick(&[4 << 10, 20 << 10, 200 << 10]);
-        let (left, copies) = (self.rng.below(left_max), self.rng.once_in(2));
+        let left = self.rng.below(left_max);
+        let copies = self.rng.once_in(2);
+
         member.disk.leave_free(left);
         member.disk.set_copy_on_write(copies);
         member.disk.set_space_report(report);

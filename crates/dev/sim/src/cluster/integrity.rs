@@ -48,9 +48,12 @@ struct Round {
 
 impl Integrity {
     pub fn process_ended(&mut self, id: u64, is_own: bool) {
-        self.round.iter_mut().for_each(|round| drop(round.pins.remove(&id)));
+        if let Some(round) = &mut self.round {
+            round.pins.remove(&id);
+        }
         if is_own {
-            (self.schedule, self.round) = (None, None);
+            self.schedule = None;
+            self.round = None;
         }
     }
 
@@ -59,10 +62,13 @@ impl Integrity {
     }
 
     fn request(&mut self) {
-        self.schedule.iter_mut().for_each(|(schedule, _)| schedule.request());
+        if let Some((schedule, _)) = &mut self.schedule {
+            schedule.request();
+        }
     }
 }
 
+/// Returns whether `disk` has the space for a copy of a database with this size.
 fn has_room(disk: &disk::MemDisk, size_bytes: u64) -> bool {
     let copy =
         ReceivedDatabase::create(Arc::new(disk.clone()), boot::SNAP_DIR.into(), Index(0), 0, size_bytes);
@@ -94,12 +100,16 @@ impl World {
 
     /// Begins the schedule of a member that has started, and checks that it remembers its verdict.
     pub fn begin_schedule(&mut self, id: u64) -> Result<(), String> {
-        let (now_ms, saved) = (self.now_ms(), boot::database(&self.members[&id].disk).load_status());
+        let now_ms = self.now_ms();
+        let saved = boot::database(&self.members[&id].disk).load_status();
         let delay_ms = self.members[&id].program.as_ref().map(|program| program.table.repair_delay_ms());
         let Some(Integrity { schedule, must_stay_suspect, .. }) = self.integrity(id) else { return Ok(()) };
-        if std::mem::take(must_stay_suspect) && saved.is_ok_and(|own| !own.is_suspect() && !own.is_copy) {
+
+        let was_suspect = std::mem::take(must_stay_suspect);
+        if was_suspect && saved.is_ok_and(|own| !own.is_suspect() && !own.is_copy) {
             return Err(format!("member {id} has forgotten that its data is suspect"));
         }
+
         *schedule = Some((Schedule::new(id, delay_ms), now_ms));
         Ok(())
     }
@@ -110,6 +120,7 @@ impl World {
         if !self.is_damaged(id) || self.finish_repair(id).is_some() {
             return Err(format!("the intact member {id} is accused: {reason}"));
         }
+
         self.trace(id, || format!("--- needs a repair: {reason}"));
         self.summary.found_by_error += 1;
         if let Some(process) = &self.members[&id].process {
@@ -118,7 +129,8 @@ impl World {
         self.handle_damage(id, self.failure_of(id, finding))
     }
 
-    /// Follows the table. A member may give up only after a repair, and may not exit once it has served.
+    /// Takes the next step of the member's lifecycle. A member may give up only after a repair, and may not exit once it
+    /// has served.
     fn handle_damage(&mut self, id: u64, event: Event) -> Result<(), String> {
         let has_served =
             self.members[&id].program.as_ref().is_some_and(|program| program.started_ms.is_some());
@@ -135,22 +147,27 @@ impl World {
 
     /// Lets a random member do what is due.
     pub fn step_integrity(&mut self) -> Result<(), String> {
-        let (id, now_ms) = (*self.rng.pick(&Vec::from_iter(self.members.keys().copied())), self.now_ms());
+        let ids = Vec::from_iter(self.members.keys().copied());
+        let id = *self.rng.pick(&ids);
+        let now_ms = self.now_ms();
         if self.members[&id].departure.is_some() || self.members[&id].paused_until_ms > now_ms {
             return Ok(());
         }
-        // Stands for the compactions whose hash is not confirmed, and for the hour.
-        let (own, is_requested) =
-            (self.data_status(id), self.rng.once_in(if self.faults_enabled { 1500 } else { 100 }));
+
+        let own = self.data_status(id);
+        // A random request stands for the hourly comparison, and for compactions whose hash is not confirmed.
+        let is_requested = self.rng.once_in(if self.faults_enabled { 1500 } else { 100 });
         let step = self.members[&id].program.as_ref().map(|program| program.step);
         let Some(integrity) = self.integrity(id) else { return Ok(()) };
         if is_requested {
             integrity.request();
         }
+
         if integrity.round.is_some() {
             let round = integrity.round.take_if(|round| round.until_ms <= now_ms);
             return round.map_or(Ok(()), |round| self.finish_comparison(id, round));
         }
+
         let duty = match (&mut integrity.schedule, &own, step) {
             (Some((schedule, started_ms)), Some(own), _) if integrity.idle_until_ms <= now_ms => {
                 schedule.next(now_ms - *started_ms, own)
@@ -158,6 +175,7 @@ impl World {
             (None, _, Some(Step::Repair(at_ms))) if at_ms <= now_ms => Some(Duty::Compare),
             _ => None,
         };
+
         match duty {
             Some(Duty::Compare) if self.members[&id].fault.is_some() => {
                 self.handle_damage(id, Event::Repaired(Err(RepairFailure::Local)))?;
@@ -193,6 +211,7 @@ impl World {
         if self.members[&id].process.is_none() {
             roster.add(id, DataStatus { condition: replica::Condition::Wrong, ..DataStatus::default() }, []);
         }
+
         for (other, process) in self.responding(id) {
             roster.add_removed(process.store().members().removed.iter().copied());
             roster.add(
@@ -207,15 +226,17 @@ impl World {
     fn stop_for_repair(&mut self, id: u64) -> Result<(), String> {
         let now_s = self.integrity(id).map_or(0, |integrity| integrity.wall_clock_s());
         let Some(process) = self.powered_process(id) else { return Ok(()) };
-        let (size_bytes, disk) = (process.store().backend().size(), self.members[&id].disk.clone());
-        if process.applier.database().check_repair(now_s, size_bytes).is_err()
-            || !self.survey(id, Roster::default()).can_spare(id)
-        {
+        let size_bytes = process.store().backend().size();
+        let disk = self.members[&id].disk.clone();
+        let may_repair = process.applier.database().check_repair(now_s, size_bytes).is_ok();
+        if !may_repair || !self.survey(id, Roster::default()).can_spare(id) {
             return Ok(());
         }
+
         if !has_room(&disk, size_bytes) {
             return Err(format!("member {id} stops for a repair without room for the copy"));
         }
+
         if self.faults_enabled && self.rng.once_in(2) {
             self.cramp_disk(id);
         }
@@ -225,14 +246,17 @@ impl World {
     fn begin_comparison(&mut self, id: u64, own: Option<DataStatus>) -> Result<(), String> {
         let (ids, applied): (Vec<_>, Vec<_>) =
             self.responding(id).map(|(id, process)| (id, process.applier.index().0)).unzip();
-        let (roster, until_ms) =
-            (self.survey(id, Roster::default()), self.now_ms() + self.rng.below(PIN_TIMEOUT_MS));
+        let roster = self.survey(id, Roster::default());
+        let until_ms = self.now_ms() + self.rng.below(PIN_TIMEOUT_MS);
+
         let Some(integrity) = self.integrity(id) else { return Ok(()) };
-        let (index, with_copy) =
-            (integrity.rendezvous.next_index(applied.into_iter().max().unwrap_or(0)), own.is_none());
+        let index = integrity.rendezvous.next_index(applied.into_iter().max().unwrap_or(0));
+        // A member that has stopped for a repair needs a copy of another database.
+        let with_copy = own.is_none();
         let (senders, receivers): (Vec<_>, Vec<_>) = ids.iter().map(|_| mpsc::channel()).unzip();
-        integrity.round =
-            Some(Round { index, until_ms, roster, own, pins: ids.iter().copied().zip(receivers).collect() });
+        let pins = ids.iter().copied().zip(receivers).collect();
+        integrity.round = Some(Round { index, until_ms, roster, own, pins });
+
         for (other, sender) in ids.into_iter().zip(senders) {
             let deliver = Box::new(move |pinned| drop(sender.send(pinned)));
             let Some(process) = self.members.get_mut(&other).and_then(|m| m.process.as_mut()) else {
@@ -252,32 +276,41 @@ impl World {
             .filter_map(|(id, _)| Some((id, receivers.get(&id)?.try_recv().ok()?)))
             .collect();
         drop(receivers);
+
         let may_lag = own.is_none() || roster.needs_digests(id);
-        let has_met = pins.len() >= roster.quorum().max(2) && (may_lag || pins.contains_key(&id));
+        let has_enough_pins = pins.len() >= roster.quorum().max(2) && (may_lag || pins.contains_key(&id));
         // A real member tries several indexes in each attempt to repair.
-        if !has_met && own.is_none() && !self.faults_enabled && !self.rng.once_in(8) {
+        if !has_enough_pins && own.is_none() && !self.faults_enabled && !self.rng.once_in(8) {
             return Ok(());
         }
+
+        let digest_of =
+            |pinned: &Pinned| pinned.state.digest(&|| false).map_err(|error| error.to_string()).transpose();
         let mut comparison = Comparison::new(index, self.survey(id, roster));
-        if let Some(pinned) = pins.get(&id).filter(|_| !has_met)
-            && let Some(digest) =
-                pinned.state.digest(&|| false).map_err(|error| error.to_string()).transpose()
-        {
+        if !has_enough_pins && let Some(digest) = pins.get(&id).and_then(digest_of) {
             comparison = Comparison::alone(comparison.roster().clone(), id, digest);
         }
         comparison.inject(self.mutation);
-        for (other, pinned) in pins.iter().filter(|_| has_met) {
-            let digest = pinned.state.digest(&|| false).map_err(|error| error.to_string()).transpose();
-            digest.into_iter().for_each(|digest| comparison.add(*other, digest));
+        if has_enough_pins {
+            for (other, pinned) in &pins {
+                if let Some(digest) = digest_of(pinned) {
+                    comparison.add(*other, digest);
+                }
+            }
         }
+
         for other in pins.keys().filter(|other| !self.is_damaged(**other)) {
             if let Verdict::Damaged(reason) = comparison.verdict(*other) {
                 return Err(format!("the intact member {other} is accused: {reason}"));
             }
         }
+
         for other in comparison.unaware_members().filter(|other| *other != id) {
-            self.integrity(other).into_iter().for_each(Integrity::request);
+            if let Some(integrity) = self.integrity(other) {
+                integrity.request();
+            }
         }
+
         let Some(before) = own else { return self.attempt_repair(id, &comparison, &pins) };
         let now_ms = self.now_ms();
         for other in comparison.confirmed_members() {
@@ -295,18 +328,22 @@ impl World {
         before: &DataStatus,
         comparison: &Comparison,
     ) -> Result<(), String> {
-        let (verdict, now_ms) = (comparison.verdict(id), self.now_ms());
+        let verdict = comparison.verdict(id);
+        let now_ms = self.now_ms();
+
         let Some(process) = self.members.get_mut(&id).and_then(|m| m.process.as_mut()) else { return Ok(()) };
         let database = process.applier.database().clone();
         let is_saved = database.record_status(before, comparison.status_after(id)).is_ok();
         let own = database.data_status();
         process.input(Input::Suspect { is_suspect: own.is_suspect() });
+
         if let Some(Integrity { schedule: Some((schedule, started_ms)), must_stay_suspect, .. }) =
             self.integrity(id)
         {
             schedule.compared(now_ms - *started_ms, comparison, 0);
             *must_stay_suspect = is_saved && own.is_suspect();
         }
+
         self.trace(id, || format!("is compared at {}: {verdict:?}, {own:?}", comparison.index()));
         match (verdict, self.powered_process(id)) {
             (Verdict::Intact, Some(process)) if process.is_damaged && self.flips_bits() => {
@@ -335,6 +372,7 @@ impl World {
         let Some(agreed) = comparison.agreement().filter(|agreed| !agreed.sources.is_empty()) else {
             return self.handle_damage(id, Event::Repaired(Err(RepairFailure::NoCopy)));
         };
+
         let source = *self.rng.pick(&agreed.sources);
         let copy = pins[&source].copy.as_ref().ok_or("no copy was pinned")?;
         let mut bytes = vec![0; copy.len() as usize];
@@ -342,21 +380,25 @@ impl World {
         if self.faults_enabled && self.rng.once_in(5) {
             change_urls(&mut bytes);
         }
+
         let is_bad = self.is_damaged(source);
         let integrity = self.integrity(id).ok_or("no such member")?;
         integrity.had_bad_source |= is_bad;
         let now_s = integrity.wall_clock_s();
+
         let member = self.members.get_mut(&id).ok_or("no such member")?;
         let has_room = has_room(&member.disk, copy.len());
         if self.faults_enabled && has_room && self.rng.once_in(2) {
             member.disk.crash_at_op(member.disk.ops() + 1 + self.rng.below(30));
         }
+
         member.log_model.repair_begun(Index(agreed.digest.index), Term(agreed.digest.term));
         let result = boot::repair(&member.disk, now_s, &bytes, &agreed.digest, self.mutation);
         let has_crashed = member.disk.has_lost_power();
         let cuts_power = has_crashed || member.has_disk_fault || (has_room && self.rng.once_in(4));
         self.summary.interrupted_repairs += u64::from(has_crashed);
         self.trace(id, || format!("repair at {} from m{source}: {result:?}", agreed.digest.index));
+
         if cuts_power {
             self.cut_power(id);
         }

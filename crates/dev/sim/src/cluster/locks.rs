@@ -72,12 +72,14 @@ impl Locks {
     fn complete(&mut self, at: usize, reply: Option<&Reply>, returned: u64) {
         let client = &mut self.clients[at];
         let Some(Pending { member, step, mut lease, called, .. }) = client.pending.take() else { return };
+
         let kind = match step {
             Step::Grant | Step::Acquire | Step::Revoke => "write",
             Step::Renew => "keep-alive",
             Step::Read => "read",
         };
         self.requests.push(Request { member, kind, called, returned, is_ok: reply.is_some() });
+
         let op = match (step, reply) {
             (Step::Renew, None) => Op::MaybeRenewed,
             (Step::Revoke, None) => Op::MaybeRevoked,
@@ -98,8 +100,12 @@ impl Locks {
             },
             _ => return,
         };
+
         match op {
-            Op::Granted => (client.lease, client.has_revoked) = (Some(lease), false),
+            Op::Granted => {
+                client.lease = Some(lease);
+                client.has_revoked = false;
+            }
             Op::Revoked => client.has_revoked = true,
             Op::NotFound => client.lease = None,
             Op::Acquired { .. } => self.acquired += 1,
@@ -110,7 +116,10 @@ impl Locks {
 
     /// Gives up all requests, and returns the history of each lease.
     pub fn leases(&mut self, now_ms: u64) -> Vec<Lease> {
-        (0..CLIENTS).for_each(|at| self.complete(at, None, now_ms));
+        for at in 0..CLIENTS {
+            self.complete(at, None, now_ms);
+        }
+
         let lease = |(id, calls): (&i64, &Vec<Call>)| Lease {
             id: *id,
             ttl: 1000 * TTL_S as u64,
@@ -123,12 +132,15 @@ impl Locks {
 impl World {
     /// Lets a random client of the lock send its next request to `member`.
     pub fn use_lock(&mut self, member: u64) {
-        let (at, called) = (self.rng.below(CLIENTS as u64) as usize, self.now_ms());
+        let at = self.rng.below(CLIENTS as u64) as usize;
+        let called = self.now_ms();
         if self.locks.clients[at].pending.is_some_and(|pending| called < pending.called + TIMEOUT_MS) {
             return;
         }
         self.locks.complete(at, None, called);
-        let (client, id) = (&mut self.locks.clients[at], self.clients.id());
+
+        let client = &mut self.locks.clients[at];
+        let id = self.clients.id();
         if self.rng.once_in(40) {
             client.lease = None;
         }
@@ -138,11 +150,13 @@ impl World {
             Some(_) => *self.rng.pick(&[Step::Acquire, Step::Acquire, Step::Renew, Step::Revoke, Step::Read]),
         };
         let lease = client.lease.unwrap_or(FIRST_ID + id as i64);
+
         // A member forwards a keep-alive to its leader, whose answer counts for that member.
         let leader = self.members[&member].process.as_ref().map(|p| p.node().raft().soft_state().leader.0);
         let target = leader.filter(|_| step == Step::Renew).unwrap_or(member);
         client.pending = Some(Pending { id, member, target, step, lease, called });
         self.trace(member, || format!("client of the lock sends {id}: {step:?} with lease {lease:x}"));
+
         let Some(process) = self.members.get_mut(&target).and_then(|m| m.process.as_mut()) else { return };
         let put = pb::PutRequest { key: KEY, lease, ..Default::default() };
         let request = match step {

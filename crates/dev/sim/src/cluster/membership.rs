@@ -35,11 +35,14 @@ impl World {
         let of_kind = |wanted: bool| -> Vec<u64> {
             members.iter().filter(|(_, is_learner)| **is_learner == wanted).map(|(id, _)| *id).collect()
         };
-        let (voters, learners) = (of_kind(false), of_kind(true));
+        let voters = of_kind(false);
+        let learners = of_kind(true);
+
         let lost = |id: &&u64| self.members.get(id).is_some_and(|m| m.departure == Some(Departure::DiskLost));
         if let Some(id) = members.keys().find(lost) {
             return Some((ConfChangeKind::RemoveNode, *id, Vec::new()));
         }
+
         if let Some(id) = learners.first() {
             if self.rng.once_in(10) {
                 return Some((ConfChangeKind::RemoveNode, *id, Vec::new()));
@@ -51,10 +54,12 @@ impl World {
             let context = store::ConfChangeContext { member, is_promote: true };
             return ready.then(|| (ConfChangeKind::AddNode, *id, context.to_json()));
         }
+
         if voters.len() > 3 && self.rng.once_in(3) {
             let id = *self.rng.pick(&voters);
             return (!self.keeps_good_copy(id)).then(|| (ConfChangeKind::RemoveNode, id, Vec::new()));
         }
+
         if voters.len() >= VOTERS_MAX || self.members.len() >= IDS_MAX {
             return None;
         }

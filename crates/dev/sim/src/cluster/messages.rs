@@ -100,7 +100,8 @@ impl World {
     pub fn deliver(&mut self) {
         let Some(envelope) = self.network.take(self.now_ms(), &mut self.rng) else { return };
         let Envelope { message, db, .. } = envelope;
-        let (from, to) = (message.from.0, message.to.0);
+        let from = message.from.0;
+        let to = message.to.0;
         if self.network.is_cut(from, to) {
             return;
         }

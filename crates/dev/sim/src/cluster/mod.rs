@@ -245,6 +245,7 @@ impl Cluster {
         let betray = if self.has_betrayal { " --betray" } else { "" };
         let members = if self.has_members_file { " --members" } else { "" };
         let replay = format!("cargo xtask sim --seed {{}}{damage}{backup}{sick}{betray}{members}{mutation}");
+
         Failure::run_traced(self.seed, &replay, |traced| {
             let start_error = |what| RunError { what, timeline: Vec::new() };
             let mut world = World::new(self.seed, self.mutation, traced).map_err(start_error)?;
@@ -252,12 +253,14 @@ impl Cluster {
             if self.has_members_file {
                 world.fleet = members_file::Fleet::new(world.initial_members);
             }
+
             catch_panic(|| {
                 world.backup = self.has_backup.then(|| backup::Backup::new(self.seed)).transpose()?;
                 match self.has_betrayal {
                     true => world.run_with_betrayal(self.steps).map_err(|error| error.0)?,
                     false => world.run_with_faults(self.steps)?,
                 }
+
                 world.check_backup()?;
                 world.force_new_cluster_from_copy()?;
                 world.settle(self.has_sick_minority)

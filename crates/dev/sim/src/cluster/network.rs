@@ -68,7 +68,8 @@ impl Network {
         self.cut.clear();
         let one_way = rng.once_in(3);
         let isolated = *rng.pick(members);
-        let (isolate, sides) = (rng.once_in(2), rng.next());
+        let isolate = rng.once_in(2);
+        let sides = rng.next();
         let on_first_side = |id: u64| if isolate { id == isolated } else { sides >> (id % 64) & 1 == 1 };
         for &from in members {
             for &to in members {

@@ -10,7 +10,7 @@ use replica::{Consensus, Database, Finding, StartedMember, Work};
 use crate::boot::{self, BootError, Identity};
 use crate::rng::Rng;
 
-/// Enough to prove a contradiction.
+/// Enough ticks for the member to conclude that the leader has another history.
 const TICKS: u32 = 30;
 
 /// The consensus stage of a member with its markers.
@@ -20,7 +20,9 @@ struct Follower {
     contradiction: Option<Finding>,
 }
 
-/// Checks that the member refuses snapshots until a leader continues its log. Returns false if the disk does not suit.
+/// Checks that the member refuses snapshots until a leader continues its log.
+///
+/// Returns false without checking if the member knows no other voter, or has committed no entry after the first term.
 pub(super) fn run_trial(disk: MemDisk, identity: Identity, rng: &mut Rng) -> Result<bool, BootError> {
     let mut follower = Follower::start(&disk, identity, rng)?;
     let Some(mut append) = follower.next_append(identity) else { return Ok(false) };

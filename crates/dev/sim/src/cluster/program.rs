@@ -19,7 +19,8 @@ impl World {
     /// Begins the program of a member unless it runs. Returns whether its next step is a start.
     pub fn begin_program(&mut self, id: u64) -> bool {
         if self.members[&id].program.is_none() {
-            let (auto_repair, has_members_file) = (self.damage.is_some(), self.fleet.is_used());
+            let auto_repair = self.damage.is_some();
+            let has_members_file = self.fleet.is_used();
             let mut table = Table::new(Flags { auto_repair, has_members_file, force_new_cluster: false });
             table.inject(self.mutation);
             let step = self.inspect(id, &mut table);

@@ -56,9 +56,11 @@ impl World {
 
     /// Sends member `id` the next request that causes or ends an alarm.
     fn act_as_user(&mut self, id: u64) {
-        let (has_operator, model) = (self.has_operator(), self.ledger.latest_model());
+        let has_operator = self.has_operator();
+        let model = self.ledger.latest_model();
         let Some(process) = self.members.get_mut(&id).and_then(|m| m.process.as_mut()) else { return };
         let alarmed: Vec<u64> = model.no_space.iter().copied().collect();
+
         if model.keys.contains_key(&FILLER) {
             let delete = pb::DeleteRangeRequest { key: FILLER, ..Default::default() };
             process.propose_unawaited(|request| request.delete_range = Some(delete));

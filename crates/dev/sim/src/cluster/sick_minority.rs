@@ -34,11 +34,11 @@ impl World {
     /// Runs the phase in a cluster that has converged.
     pub fn run_with_sick_minority(&mut self) -> Result<(), String> {
         // A change of the membership may still be on its way. One that was lost has timed out, and is not repeated.
-        self.members
-            .values_mut()
-            .filter_map(|member| member.process.as_mut())
-            .for_each(|process| process.waiters.clear());
+        for process in self.members.values_mut().filter_map(|member| member.process.as_mut()) {
+            process.waiters.clear();
+        }
         self.serve_clients(&self.running_members(), PROXY_MS)?;
+
         let members = &self.ledger.latest_model().members;
         let quorum = members.values().filter(|is_learner| !**is_learner).count() / 2 + 1;
         let mut healthy = self.running_members();
@@ -46,8 +46,11 @@ impl World {
         let Some(leader) = self.leader_among(&healthy).filter(|_| healthy.len() > quorum) else {
             return Ok(());
         };
+
         self.trace(0, || "=== a minority falls sick".into());
         self.summary.sick_minorities += 1;
+
+        // Some runs have one special fault instead of random ones.
         if self.rng.once_in(6) {
             return self.restart_proxies(&healthy);
         }
@@ -60,13 +63,17 @@ impl World {
         if self.rng.once_in(6) {
             return self.hang_log_reads(&healthy, leader);
         }
+
         let voters = healthy.clone();
         while healthy.len() > quorum {
             let hits_leader = healthy.contains(&leader) && !self.rng.once_in(4);
             let id = if hits_leader { leader } else { *self.rng.pick(&healthy) };
             healthy.retain(|other| *other != id);
-            (0..=self.rng.below(3)).try_for_each(|_| self.sicken(id))?;
+            for _ in 0..=self.rng.below(3) {
+                self.sicken(id)?;
+            }
         }
+
         let from = self.now_ms();
         self.serve_clients(&healthy, GRACE_MS)?;
         let due = healthy
@@ -77,6 +84,7 @@ impl World {
         self.serve_clients(&healthy, PHASE_MS - GRACE_MS - PROXY_MS)?;
         let reported = self.check_sickness(&voters, &healthy, due.unwrap_or_default());
         self.serve_clients(&healthy, PROXY_MS)?;
+
         let periods = [Period { from, to: self.now_ms(), members: healthy }];
         let leases = self.locks.leases(self.now_ms());
         liveness::check_leases(&periods, GRACE_MS, &leases)?;
@@ -89,18 +97,19 @@ impl World {
         sickness.is_some_and(|sickness| sickness.others_serve)
     }
 
-    /// Checks that the healthy voters keep their clients, and that those do not that still lack the entry `due`.
+    /// Checks that the healthy voters keep their clients, and that voters which still lack the entry `due` send theirs away.
     fn check_sickness(&self, voters: &[u64], healthy: &[u64], due: Index) -> Result<(), String> {
         for &id in voters {
             let Some(process) = &self.members[&id].process else { continue };
             let is_cut = healthy
                 .iter()
                 .all(|other| self.network.is_cut(id, *other) || self.network.is_cut(*other, id));
-            let says_so =
+            let reports_sickness =
                 if is_cut { process.node().sickness().is_some() } else { self.sends_clients_away(id) };
-            if process.applier.index() < due && !says_so {
+            if process.applier.index() < due && !reports_sickness {
                 return Err(format!("member {id} lacks entry {due}, but keeps its clients"));
             }
+
             // A member cannot tell which end of its link to the leader loses large packets.
             let link = (id, process.node().raft().soft_state().leader.0);
             if healthy.contains(&id)
@@ -159,9 +168,12 @@ impl World {
         self.network.cut_link(leader, follower);
         self.network.cut_link(follower, leader);
         self.trace(follower, || format!("is cut off from m{leader}"));
-        let (from, due) = (self.now_ms(), Index(self.ledger.committed_count() + 1));
+
+        let from = self.now_ms();
+        let due = Index(self.ledger.committed_count() + 1);
         self.serve_clients(voters, GRACE_MS)?;
         self.check_sickness(voters, &others, due)?;
+
         let periods = [Period { from, to: self.now_ms(), members: others }];
         liveness::check_requests(&periods, GRACE_MS / 2, &self.locks.requests)
     }
@@ -187,7 +199,8 @@ impl World {
 
     /// Gives a member a fault for the whole phase.
     fn sicken(&mut self, id: u64) -> Result<(), String> {
-        let (kind, others) = (self.rng.below(12), self.running_members().into_iter());
+        let kind = self.rng.below(12);
+        let others = self.running_members().into_iter();
         match kind {
             0 => others.for_each(|other| self.network.cut_link(id, other)),
             1 => others.for_each(|other| self.network.cut_link(other, id)),
@@ -196,22 +209,22 @@ impl World {
             4 => self.jump_clock(id)?,
             _ => self.delay_file(id, PHASE_MS),
         }
-        if let Some(fault) =
-            ["sends nothing", "receives nothing", "receives no large messages", "sends no large messages"]
-                .get(kind as usize)
-        {
+
+        let link_faults =
+            ["sends nothing", "receives nothing", "receives no large messages", "sends no large messages"];
+        if let Some(fault) = link_faults.get(kind as usize) {
             self.trace(id, || fault.to_string());
         }
         Ok(())
     }
 
-    /// Restarts a proxy before the leader again and again. Each member may fall for that once.
+    /// Restarts a proxy in front of the leader again and again. Each member may mistake that for a failure once.
     fn restart_proxies(&mut self, voters: &[u64]) -> Result<(), String> {
         let before = self.ledger.leader_count();
         for _ in 0..10 {
-            self.leader_among(voters)
-                .into_iter()
-                .for_each(|leader| self.restart_proxy(leader, PROXY_DOWN_MS));
+            if let Some(leader) = self.leader_among(voters) {
+                self.restart_proxy(leader, PROXY_DOWN_MS);
+            }
             self.serve_clients(voters, PROXY_MS)?;
         }
 
@@ -226,6 +239,7 @@ impl World {
         for round in 0..for_ms / ROUND_MS {
             self.advance_time(ROUND_MS);
             self.run_timers()?;
+
             let id = *self.rng.pick(healthy);
             if round % 4 == 0 {
                 self.use_lock(id);
@@ -241,8 +255,11 @@ impl World {
                     process.propose_unawaited(|request| request.put = Some(put));
                 }
             }
+
             for _ in 0..STEPS_MAX {
-                (0..4).for_each(|_| self.deliver());
+                for _ in 0..4 {
+                    self.deliver();
+                }
                 if !self.step_all_members()? {
                     break;
                 }

@@ -180,6 +180,7 @@ impl Wire {
                 if is_receiver_up && !succeeds {
                     self.busy_ms[lane as usize] = env.now_ms + FAILED_REQUEST_MS;
                 }
+
                 match request {
                     Request::Reconnect => sender.reconnected(succeeds, env.now()),
                     Request::Post(message) if succeeds => {
@@ -225,6 +226,7 @@ impl Wire {
         let kind = *rng.pick(&Kind::ALL);
         let stream =
             self.streams.iter_mut().find(|stream| stream.kind == kind && stream.reader_ends_ms.is_some())?;
+
         let for_ms_max = *rng.pick(&[100, 1000, 1000, FAULT_MS_MAX]);
         let for_ms = rng.below(for_ms_max);
         let fault = match rng.below(4) {
@@ -249,6 +251,7 @@ impl Wire {
                 "stalls, and breaks after"
             }
         };
+
         Some(format!("{} from m{} to m{} {fault} {for_ms} ms", kind.name(), self.from, self.to))
     }
 

@@ -71,6 +71,7 @@ impl World {
             let identity = Identity { member: id, initial_members, no_fsync: false, has_lease_checkpoints };
             (id, Member::new(identity, seed.wrapping_mul(31) ^ id, 0))
         };
+
         Ok(World {
             mutation,
             initial_members,
@@ -116,6 +117,7 @@ impl World {
         if !self.traced {
             return;
         }
+
         let line = line();
         if !line.is_empty() {
             let now_ms = self.now_ms();
@@ -131,26 +133,36 @@ impl World {
         // A removal needs a leader that lasts for the whole waiting time.
         let fault_interval = if self.fleet.is_used() { 1000 + fault_interval } else { fault_interval };
         let stream_fault_interval = *self.rng.pick(&[200, 1000, 10_000, 10_000]);
+
         for step in 0..steps {
             let ms = self.rng.below(3);
             self.advance_time(ms);
             self.run_timers()?;
+
             if self.rng.once_in(fault_interval) {
                 self.inject_fault()?;
             }
             if self.rng.once_in(stream_fault_interval) {
                 self.inject_stream_fault();
             }
+
+            // The ranges are the shares of the actions in percent.
             match self.rng.below(100) {
                 0..=37 => self.deliver(),
                 38..=91 => self.step_random_member()?,
                 92..=96 => self.send_client_request(),
-                97 => self.random_running_member().into_iter().for_each(|id| self.use_lock(id)),
+                97 => {
+                    if let Some(id) = self.random_running_member() {
+                        self.use_lock(id);
+                    }
+                }
                 98 => self.renew_lease_or_move_watcher()?,
+                // Raft may depend on the flipped bits, so the membership stays the same.
                 _ if self.flips_bits() => {}
                 _ if self.fleet.is_used() => self.disturb_hosts(),
                 _ => self.change_membership(),
             }
+
             if step % 100 == 0 {
                 self.compare_hashes()?;
             }
@@ -161,6 +173,7 @@ impl World {
     /// Starts members, delivers ticks, and reports snapshots that did not arrive.
     pub fn run_timers(&mut self) -> Result<(), String> {
         self.step_hosts()?;
+
         let now_ms = self.now_ms();
         let ids: Vec<u64> = self.members.keys().copied().collect();
         for id in ids {
@@ -177,6 +190,7 @@ impl World {
                 self.tick_quota(id)?;
             }
         }
+
         self.detect_failures();
         self.step_damage()?;
         self.step_backup()?;
@@ -189,12 +203,15 @@ impl World {
         if !self.fleet.may_start(id, self.now_ms()) || !self.begin_program(id) {
             return Ok(());
         }
+
         let mutation = self.mutation;
         let Some(member) = self.members.get_mut(&id) else { return Ok(()) };
-        let (disk, identity) = (member.disk.clone(), member.identity);
+        let disk = member.disk.clone();
+        let identity = member.identity;
         if self.damage.is_none() {
             boot::check_outline(&disk, false).map_err(|error| error.0)?;
         }
+
         // Some members have `--force-new-cluster` in their settings from their first start on.
         let is_new = !wal::Wal::exists(&disk, boot::WAL_DIR.as_ref());
         let has_force_flag = if is_new { id.is_multiple_of(3) } else { boot::database(&disk).is_forced() };
@@ -207,6 +224,7 @@ impl World {
             Err(error) => return self.handle_exit(id, Halt::Exited(format!("start: {}", error.0))),
         };
         self.trace(id, || format!("starts with {}", boot::describe(&started)));
+
         let is_damaged = self.starts_damaged(id, &started.store)?;
         let member = self.members.get_mut(&id).ok_or("no such member")?;
         let with_member = |what| format!("member {id}: {what}");
@@ -215,17 +233,22 @@ impl World {
         }
         member.log_model.check_start(&started.restored).map_err(with_member)?;
         member.log_model.reset(&started.restored);
+
         // A received snapshot can take the place of a destroyed database.
         member.fault = None;
-        member.program.iter_mut().for_each(|program| program.started_ms = Some(self.ledger.leases.now_ms));
+        let now_ms = self.ledger.leases.now_ms;
+        if let Some(program) = &mut member.program {
+            program.started_ms = Some(now_ms);
+        }
         member.draw_weights(&mut self.rng);
-        member.next_tick_ms = self.ledger.leases.now_ms + self.rng.below(TICK_MS);
+        member.next_tick_ms = now_ms + self.rng.below(TICK_MS);
+
         let seed = self.rng.next() >> 24;
-        member.process = Some(
-            Process::new(&disk, identity, started, seed, self.ledger.leases.now_ms, mutation)
-                .map_err(with_member)?,
-        );
-        member.process.iter_mut().for_each(|process| process.is_damaged = is_damaged);
+        let mut process =
+            Process::new(&disk, identity, started, seed, now_ms, mutation).map_err(with_member)?;
+        process.is_damaged = is_damaged;
+        member.process = Some(process);
+
         self.transport.start(id);
         self.lookouts.insert(id, Lookout::new(mutation, self.now_ms()));
         Ok(())
@@ -239,6 +262,7 @@ impl World {
             self.advance_time(20);
             return Ok(());
         }
+
         let id = *self.rng.pick(&ids);
         match self.members[&id].choose(&mut self.rng, &self.watchers, now_ms) {
             Some(step) => self.perform(id, step),
@@ -253,6 +277,7 @@ impl World {
         if let Some(file) = process.file_of(step) {
             member.delays[file as usize].restart(self.ledger.leases.now_ms);
         }
+
         let leader_before = leader_state(process);
         let done = process.step(
             step,
@@ -264,7 +289,9 @@ impl World {
             },
         );
         let leader_after = leader_state(process);
-        let (mut out, replies) = (std::mem::take(&mut process.out), std::mem::take(&mut process.replies));
+        let mut out = std::mem::take(&mut process.out);
+        let replies = std::mem::take(&mut process.replies);
+
         self.summary.steps += 1;
         let line = match done {
             Ok(line) => line,
@@ -273,29 +300,42 @@ impl World {
         if step != Action::Tick {
             self.trace(id, || line);
         }
+
         if let (Some(before), Some(after)) = (leader_before, leader_after)
             && before.term == after.term
             && after.commit > before.commit
         {
             self.check_commit(id, &before, &after)?;
         }
+
         let is_damaged = self.follow_damage(id, &mut out)?;
         for outgoing in out {
             self.send(id, outgoing);
         }
-        for reply in replies.into_iter().filter(|_| !is_damaged) {
-            if let (Reply::Applied { id: number, .. }, Some((at, probe, answered))) =
-                (&reply, &mut self.probe)
-            {
-                *answered |= (id, *number) == (*at, *probe);
-            }
-            self.fleet.receive(id, &reply);
-            self.locks.receive(id, &reply, self.now_ms());
-            if self.clients.receive(id, &reply)? {
-                self.trace(id, || format!("client receives {reply:?}"));
+        if !is_damaged {
+            for reply in replies {
+                self.deliver_reply(id, &reply)?;
             }
         }
+
         self.members_may_have_changed(id);
+        Ok(())
+    }
+
+    /// Passes a reply of the member `id` to all that may wait for it.
+    fn deliver_reply(&mut self, id: u64, reply: &Reply) -> Result<(), String> {
+        if let Reply::Applied { id: request, .. } = reply
+            && let Some((probed_member, probe, is_answered)) = &mut self.probe
+            && (id, *request) == (*probed_member, *probe)
+        {
+            *is_answered = true;
+        }
+
+        self.fleet.receive(id, reply);
+        self.locks.receive(id, reply, self.now_ms());
+        if self.clients.receive(id, reply)? {
+            self.trace(id, || format!("client receives {reply:?}"));
+        }
         Ok(())
     }
 
@@ -310,6 +350,7 @@ impl World {
                 "leader {leader} commits entry {index} of the older term {term} by counting replicas"
             ));
         }
+
         let has_entry = |id: &&MemberId| {
             self.members.get(&id.0).is_some_and(|m| {
                 m.log_model.is_persisted(index, term) || m.lost_log.is_persisted(index, term)
@@ -335,13 +376,16 @@ impl World {
 
     fn send_client_request(&mut self) {
         let Some(id) = self.random_running_member() else { return };
-        let (now_ms, revision) = (self.now_ms(), self.ledger.latest_model().revision);
+        let now_ms = self.now_ms();
+        let revision = self.ledger.latest_model().revision;
         let next = self.clients.next_request(id, now_ms, revision, &mut self.rng);
+
         for (member, request) in std::mem::take(&mut self.clients.given_up) {
             if let Some(process) = self.members.get_mut(&member).and_then(|m| m.process.as_mut()) {
                 process.input(Input::Cancel { id: request });
             }
         }
+
         let Some((request_id, request, line)) = next else { return };
         self.trace(id, || format!("client sends {request_id}: {line}"));
         let Some(process) = self.members.get_mut(&id).and_then(|m| m.process.as_mut()) else { return };
@@ -355,18 +399,20 @@ impl World {
     fn renew_lease_or_move_watcher(&mut self) -> Result<(), String> {
         let Some(id) = self.random_running_member() else { return Ok(()) };
         let Some(process) = self.members.get_mut(&id).and_then(|m| m.process.as_mut()) else { return Ok(()) };
-        if self.rng.once_in(2) {
-            if !self.rng.once_in(3) {
-                return process.resume_watchers(&mut self.watchers);
-            }
-            let streams: Vec<_> = self.watchers.streams().collect();
-            process.disconnect_watcher(*self.rng.pick(&streams), &mut self.watchers);
-            return Ok(());
+
+        if !self.rng.once_in(2) {
+            return self.keep_lease_alive();
         }
-        self.keep_lease_alive()
+        if !self.rng.once_in(3) {
+            return process.resume_watchers(&mut self.watchers);
+        }
+
+        let streams: Vec<_> = self.watchers.streams().collect();
+        process.disconnect_watcher(*self.rng.pick(&streams), &mut self.watchers);
+        Ok(())
     }
 
-    /// Sends a keep-alive to a member that takes itself for the leader, and checks the lease clocks of all members.
+    /// Sends a keep-alive to a member that believes that it leads, and checks the lease clocks of all members.
     fn keep_lease_alive(&mut self) -> Result<(), String> {
         let leases: Vec<i64> = self.ledger.latest_model().leases.keys().copied().collect();
         let is_lessor = |m: &&Member| m.process.as_ref().is_some_and(Process::is_lessor);
@@ -374,11 +420,14 @@ impl World {
         if leases.is_empty() || lessors.is_empty() {
             return Ok(());
         }
-        let (id, lease) = (*self.rng.pick(&lessors), *self.rng.pick(&leases));
+
+        let id = *self.rng.pick(&lessors);
+        let lease = *self.rng.pick(&leases);
         self.trace(id, || format!("client sends a keep-alive for lease {lease}"));
         if let Some(process) = self.members.get_mut(&id).and_then(|m| m.process.as_mut()) {
             process.keep_alive(self.clients.id(), lease, &mut self.ledger.leases);
         }
+
         let mut processes = self.members.values().filter_map(|m| m.process.as_ref());
         processes.try_for_each(|process| process.check_lease_clock(&self.ledger.leases))
     }
@@ -408,6 +457,7 @@ impl World {
                 self.members.insert(*added, Member::new(identity, self.rng.next(), starts_ms));
             }
         }
+
         // In etcd a removed member runs for another second. Here it runs until another member knows that the removal is
         // committed.
         let removed = |m: &Member| m.process.as_ref().is_some_and(|process| process.removed);
@@ -435,20 +485,7 @@ impl World {
     /// Handles the exit of a process. It is an error unless a fault was injected.
     pub fn handle_exit(&mut self, id: u64, halt: Halt) -> Result<(), String> {
         let reason = match halt {
-            Halt::Violation(_)
-                if self.members[&id].is_betrayed
-                    && self.data_status(id).is_some_and(|own| own.log_status.loss.is_some()) =>
-            {
-                self.members
-                    .entry(id)
-                    .and_modify(|member| member.fault = Some(Finding::LeaderExpectsEntries));
-                if self.follow_table(id, self.failure_of(id, Finding::LeaderExpectsEntries))?
-                    == Some(lifecycle::Step::Exit)
-                {
-                    self.remove_process(id, Departure::DiskLost);
-                }
-                return Ok(());
-            }
+            Halt::Violation(_) if self.knows_loss_after_betrayal(id) => return self.handle_lost_entries(id),
             Halt::Damaged(Finding::DamagedLog, _) if self.members[&id].fault == Some(Finding::DamagedLog) => {
                 self.follow_table(id, self.failure_of(id, Finding::DamagedLog))?;
                 return Ok(());
@@ -459,13 +496,33 @@ impl World {
             }
             Halt::Exited(reason) | Halt::Damaged(_, reason) => reason,
         };
+
         let Some(member) = self.members.get(&id) else { return Ok(()) };
         if !member.disk.has_lost_power() && !member.has_disk_fault {
             return Err(format!("member {id} exited without a fault: {reason}"));
         }
+
         self.trace(id, || format!("--- exits: {reason}"));
         self.check_start_with_little_space(id, &reason)?;
         self.cut_power(id);
+        Ok(())
+    }
+
+    /// Returns whether the member's disk has lost synced data, and the member has recorded a loss of entries.
+    fn knows_loss_after_betrayal(&self, id: u64) -> bool {
+        self.members[&id].is_betrayed && self.data_status(id).is_some_and(|own| own.log_status.loss.is_some())
+    }
+
+    /// Handles a member that has stopped because the leader expects entries which its disk has lost.
+    fn handle_lost_entries(&mut self, id: u64) -> Result<(), String> {
+        if let Some(member) = self.members.get_mut(&id) {
+            member.fault = Some(Finding::LeaderExpectsEntries);
+        }
+
+        let step = self.follow_table(id, self.failure_of(id, Finding::LeaderExpectsEntries))?;
+        if step == Some(lifecycle::Step::Exit) {
+            self.remove_process(id, Departure::DiskLost);
+        }
         Ok(())
     }
 
@@ -474,11 +531,11 @@ impl World {
         self.summary.crashes += 1;
         self.conf_changes_at_power_loss = Some(self.ledger.conf_changes());
         self.end_process(id);
+
         let seed = self.rng.next();
         if let Some(member) = self.members.get_mut(&id) {
-            member
-                .full_until_ms
-                .take_if(|until_ms| !self.faults_enabled || *until_ms <= self.ledger.leases.now_ms);
+            let now_ms = self.ledger.leases.now_ms;
+            member.full_until_ms.take_if(|until_ms| !self.faults_enabled || *until_ms <= now_ms);
             if member.full_until_ms.is_none() {
                 member.disk.set_capacity(None);
             }
@@ -490,11 +547,17 @@ impl World {
     /// Ends the process and schedules its restart.
     pub fn end_process(&mut self, id: u64) {
         self.close_connections(id);
-        self.damage.iter_mut().for_each(|damage| damage.process_ended(id));
-        self.backup.iter_mut().for_each(|backup| backup.process_ended(id));
+        if let Some(damage) = &mut self.damage {
+            damage.process_ended(id);
+        }
+        if let Some(backup) = &mut self.backup {
+            backup.process_ended(id);
+        }
         self.watchers.disconnect_all(id);
-        let until_ms = self.now_ms() + if self.rng.once_in(4) { 3000 } else { 400 };
-        let starts_ms = self.now_ms() + self.rng.below(until_ms - self.now_ms());
+
+        let downtime_max_ms = if self.rng.once_in(4) { 3000 } else { 400 };
+        let starts_ms = self.now_ms() + self.rng.below(downtime_max_ms);
+
         if let Some(member) = self.members.get_mut(&id) {
             if let Some(process) = member.process.take() {
                 self.summary.snapshots += process.snapshots_saved;

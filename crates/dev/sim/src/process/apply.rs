@@ -2,9 +2,10 @@
 
 use std::io::ErrorKind;
 
+use backend::SnapshotSource;
 use mvcc::watch::StreamId;
 use node::Input;
-use raft::Index;
+use raft::{Index, Message};
 use replica::{ApplyJob, ApplyResponse, ApplyResult, ControlJob, EntryBatch, FileJob, LeaseUpdate};
 use store::Response;
 
@@ -40,6 +41,7 @@ impl Process {
         {
             batch.decode();
         }
+
         let before = self.applier.index();
         let line = self.apply_jobs(jobs, env)?;
         self.compactor.end_round(self.applier.index().0 - before.0);
@@ -49,13 +51,18 @@ impl Process {
     /// Processes jobs, then passes on all results. The thread that steps the node may do this, too.
     pub(super) fn apply_jobs(&mut self, jobs: Vec<ApplyJob>, env: &mut Env<'_>) -> ActionResult {
         let mut line = format!("apply {} jobs", jobs.len());
+
         let mut jobs = jobs.into_iter().peekable();
         while let Some(job) = jobs.next_if(|job| self.applier.sync_before(job).is_none()) {
             self.execute(job, env)?;
         }
-        jobs.rev().for_each(|job| self.to_apply.push_front(job));
+        for job in jobs.rev() {
+            self.to_apply.push_front(job);
+        }
+
         self.dispatch_results(env)?;
         line += &format!(", up to {}", self.applier.index());
+
         // Like a request that waits for a commit, such as a physical compaction.
         if env.rng.once_in(FLUSH_ROUNDS) {
             self.applier.flush();
@@ -77,6 +84,7 @@ impl Process {
     fn execute(&mut self, job: ApplyJob, env: &mut Env<'_>) -> Result<(), Halt> {
         let Some(job) = self.compactor.deferred.admit(job) else { return Ok(()) };
         let applied = self.applier.index();
+
         if let ApplyJob::Control(ControlJob::Restore(snapshot)) = &job
             && snapshot.index <= applied
         {
@@ -85,10 +93,13 @@ impl Process {
                 "the snapshot at {index} is older than the applied {applied}"
             )));
         }
+
         if self.applier.must_dispatch_before(&job, &self.results) {
             self.dispatch_results(env)?;
         }
-        let (may_block, ops) = (self.applier.may_block(&job), self.disk.ops());
+
+        let may_block = self.applier.may_block(&job);
+        let ops = self.disk.ops();
         let done = match job {
             ApplyJob::Entries(batch) => self.apply_entries(&batch, env),
             ApplyJob::Control(job) => self.control(job, env),
@@ -106,10 +117,13 @@ impl Process {
                 self.compactor.deferrals += 1;
                 break;
             }
-            let (index, expected) = (next.entry.index, Index(self.applier.index().0 + 1));
+
+            let index = next.entry.index;
+            let expected = Index(self.applier.index().0 + 1);
             if index != expected {
                 return Err(Halt::Violation(format!("entry {index} is applied instead of {expected}")));
             }
+
             let applied = self.applier.apply(next, |id| {
                 self.waiters.remove(&id);
                 Some(Client { id, index })
@@ -119,19 +133,24 @@ impl Process {
                 env.ledger.check_entry(next.entry, term).map_err(Halt::Violation)?;
             }
             let applied = applied.map_err(exit_with_context("apply"))?;
+
             let checked = match self.is_damaged {
                 true => env.ledger.check_entry(next.entry, term),
                 false => env.ledger.check_applied(next.entry, applied.outcome(), term),
             };
             checked.map_err(Halt::Violation)?;
-            self.results.add(applied).for_each(|update| self.update_lease_clock(update, env));
+            for update in self.results.add(applied) {
+                self.update_lease_clock(update, env);
+            }
         }
         Ok(())
     }
 
     fn control(&mut self, job: ControlJob, env: &Env<'_>) -> Result<(), Halt> {
         let update = self.applier.control(job, &mut self.results).map_err(exit_with_context("apply"))?;
-        update.into_iter().for_each(|update| self.update_lease_clock(update, env));
+        if let Some(update) = update {
+            self.update_lease_clock(update, env);
+        }
         Ok(())
     }
 
@@ -173,28 +192,12 @@ impl Process {
             }
             ApplyResult::Snapshots(snapshots) => {
                 for (message, source) in snapshots.drain(..) {
-                    if message
-                        .snapshot
-                        .as_ref()
-                        .is_some_and(|at| !env.log_model.is_persisted(at.index, at.term))
+                    if let Some(at) = &message.snapshot
+                        && !env.log_model.is_persisted(at.index, at.term)
                     {
                         return Err(Halt::Violation("the database was committed ahead of the log".into()));
                     }
-                    let mut database = vec![0; source.len() as usize];
-                    match source.read_at(&mut database, 0) {
-                        Ok(_) => self.out.push(Outgoing::Snapshot(message, database.into())),
-                        Err(error) if error.kind() != ErrorKind::InvalidData => {
-                            return Err(exit_with_context("copy the database")(error));
-                        }
-                        Err(_) if self.is_damaged => {
-                            self.push(Input::SnapshotSent { peer: message.to, ok: false });
-                        }
-                        Err(error) => {
-                            return Err(Halt::Violation(format!(
-                                "an intact database is not copied: {error}"
-                            )));
-                        }
-                    }
+                    self.send_snapshot(message, &source)?;
                 }
             }
             ApplyResult::Applied(index) => _ = self.to_node.push_without_wake(Input::Applied { index }),
@@ -207,6 +210,20 @@ impl Process {
         Ok(())
     }
 
+    /// Sends a copy of the database with `message`. Only a damaged database may fail its checksums while it is read.
+    fn send_snapshot(&mut self, message: Message, source: &SnapshotSource) -> Result<(), Halt> {
+        let mut database = vec![0; source.len() as usize];
+        match source.read_at(&mut database, 0) {
+            Ok(_) => self.out.push(Outgoing::Snapshot(message, database.into())),
+            Err(error) if error.kind() != ErrorKind::InvalidData => {
+                return Err(exit_with_context("copy the database")(error));
+            }
+            Err(_) if self.is_damaged => self.push(Input::SnapshotSent { peer: message.to, ok: false }),
+            Err(error) => return Err(Halt::Violation(format!("an intact database is not copied: {error}"))),
+        }
+        Ok(())
+    }
+
     fn respond(&mut self, client: &Client, response: ApplyResponse) -> Result<(), Halt> {
         let Client { id, index } = *client;
         if index > self.published {
@@ -214,6 +231,7 @@ impl Process {
                 "entry {index} is acknowledged before its index is published"
             )));
         }
+
         let result = match response {
             ApplyResponse::Request { result, .. } => result,
             ApplyResponse::ConfChange(result) => result.map(|_| Response::Nothing),
@@ -235,7 +253,10 @@ impl Process {
             self.compactor.start();
         }
         self.is_defragmentation_scheduled |= output.starts_defragmentation;
-        output.snapshots.into_iter().for_each(|snapshot| self.files.push(FileJob::Save(snapshot)));
+        for snapshot in output.snapshots {
+            self.files.push(FileJob::Save(snapshot));
+        }
+
         let flushed = self.flushes.drain(..output.flushed).max();
         if let Some(index) = flushed {
             self.check_committed("a flush", index)?;
@@ -271,6 +292,7 @@ impl Process {
         self.watch_is_woken = false;
         let mut batches = Vec::new();
         let missed = self.events.take(&mut batches);
+
         let reader = self.store().reader();
         for batch in &batches {
             self.hub.notify(batch, reader.kv()).map_err(|error| error.to_string())?;
@@ -278,6 +300,7 @@ impl Process {
         if let Some(revision) = missed {
             self.hub.report_missed(revision);
         }
+
         self.hub.send_extra_progress(self.watch_clock());
         Ok(format!("distribute the events of {} entries, missed {missed:?}", batches.len()))
     }
@@ -312,9 +335,11 @@ impl Process {
     pub(super) fn deliver(&mut self, env: &mut Env<'_>) -> Result<String, String> {
         let waiting: Vec<_> = env.watchers.streams().filter(|id| self.hub.outbox_len(*id) > 0).collect();
         let stream = *env.rng.pick(&waiting);
+
         let outputs = mvcc::watch::merge(self.hub.poll(stream, 1 + env.rng.below(1000) as usize));
         let count = outputs.len();
-        let (id, revision) = (self.id(), self.store().revision());
+        let id = self.id();
+        let revision = self.store().revision();
         for output in outputs {
             env.watchers.receive(output, id, &mut self.hub, revision, env.ledger)?;
         }

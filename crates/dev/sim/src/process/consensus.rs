@@ -37,21 +37,13 @@ impl Process {
         if !self.tick_due && self.to_node.try_sleep(self.consensus.permitted_sleep()) {
             return Ok(String::new());
         }
+
         let mut queued = Vec::new();
         self.to_node.take(&mut queued);
         if std::mem::take(&mut self.tick_due) {
-            // The log of a run is tiny. Some members scale their database down, so that a snapshot can be smaller.
-            let scale = if self.id().is_multiple_of(3) { 64 } else { 1 };
-            self.consensus.step(Input::DatabaseSize { bytes: self.store().reader().size_bytes() / scale });
-            self.consensus.step(Input::Committing {
-                commit: self
-                    .to_commit
-                    .front()
-                    .filter(|buffer| self.is_synced(buffer.index))
-                    .map(|buffer| buffer.number),
-            });
-            self.consensus.step(Input::Tick);
+            self.tick();
         }
+
         let mut line = format!("node takes {} inputs", queued.len());
         self.record_inputs(&queued);
         for input in queued {
@@ -62,10 +54,23 @@ impl Process {
         Ok(line)
     }
 
+    /// Tells the node the size of the database and the running commit, and advances its clock.
+    fn tick(&mut self) {
+        // The log of a run is tiny. Some members scale their database down, so that a snapshot can be smaller.
+        let scale = if self.id().is_multiple_of(3) { 64 } else { 1 };
+        self.consensus.step(Input::DatabaseSize { bytes: self.store().reader().size_bytes() / scale });
+
+        let committing = self.to_commit.front().filter(|buffer| self.is_synced(buffer.index));
+        self.consensus.step(Input::Committing { commit: committing.map(|buffer| buffer.number) });
+
+        self.consensus.step(Input::Tick);
+    }
+
     /// Another thread with inputs for the node. It processes them itself if the raft thread sleeps.
     pub(super) fn call_node(&mut self, env: &mut Env<'_>) -> ActionResult {
         let count = (1 + env.rng.below(3) as usize).min(self.calls.len());
         let mut inputs: Vec<Input> = self.calls.drain(..count).collect();
+
         let mut queued = Vec::new();
         if self.writes_inline.is_none() && self.to_node.take_if_asleep(&mut queued) {
             self.record_inputs(&queued);
@@ -77,7 +82,10 @@ impl Process {
                 return Ok(format!("node takes {count} inputs on the calling thread{line}"));
             }
         }
-        inputs.into_iter().for_each(|input| self.push(input));
+
+        for input in inputs {
+            self.push(input);
+        }
         Ok(String::new())
     }
 
@@ -96,8 +104,10 @@ impl Process {
     /// Records the requests whose clients give up while the member knows no leader. They must not be executed later.
     fn check_cancellation(&mut self, input: &Input, env: &mut Env<'_>) {
         if !self.node().raft().soft_state().leader.is_none() {
-            return self.unsent.clear();
+            self.unsent.clear();
+            return;
         }
+
         match input {
             Input::Propose(proposal) => _ = self.unsent.insert(proposal.id),
             Input::Cancel { id } if self.unsent.remove(id) => _ = env.ledger.canceled.insert(*id),
@@ -129,7 +139,9 @@ impl Process {
         if self.node().raft().committed() < self.node().raft().last_index() {
             self.needed_for_quorum.extend(receivers);
         }
+
         self.dispatch_work(env)?;
+
         if let Some(found) = conf_state {
             // A snapshot may have arrived after the change that led to this membership.
             let expected = [self.conf_applied, self.conf_index].map(|index| env.ledger.conf_at(index));
@@ -165,35 +177,8 @@ impl Process {
                 }
                 Work::CheckLink(peer) => self.out.push(Outgoing::LinkCheck(peer.0)),
                 Work::Send(messages) => self.send(messages, env.log_model)?,
-                Work::Persist { job, inline } => {
-                    if let LogJob::Persist(persist) = &job {
-                        env.log_model.persist_requested(persist);
-                        if let Some(snapshot) = &persist.snapshot {
-                            self.conf_index = self.conf_index.max(snapshot.index);
-                        }
-                        // While the log writer has work left, the WAL thread holds its lock.
-                        if inline && self.log.next_step().is_none() {
-                            self.writes_inline = Some(persist.seq);
-                            self.log.push(job);
-                            continue;
-                        }
-                    }
-                    self.to_log.push_back(job);
-                }
-                Work::Files(mut job) => {
-                    match &mut job {
-                        FileJob::HoldForFollowers(hold) => {
-                            self.held = hold.first;
-                            // The limit counts in the server's segments, and those of a run are tiny.
-                            hold.bytes_max = hold.bytes_max.max(64 * wal::Options::default().segment_bytes);
-                        }
-                        FileJob::Read(read) => {
-                            self.pending_log_reads.entry(read.peer.0).or_insert(env.ledger.leases.now_ms);
-                        }
-                        _ => {}
-                    }
-                    self.files.push(job);
-                }
+                Work::Persist { job, inline } => self.persist_or_queue(job, inline, env.log_model),
+                Work::Files(job) => self.queue_file_job(job, env.ledger.leases.now_ms),
                 Work::Resigning(resignation) => {
                     if resignation.rank == node::Rank::Slow {
                         env.ledger.precaution_ms.get_or_insert(env.ledger.leases.now_ms);
@@ -226,15 +211,51 @@ impl Process {
         Ok(())
     }
 
+    /// Queues a job for the WAL thread, or begins it on this thread if `inline` permits that.
+    fn persist_or_queue(&mut self, job: LogJob, inline: bool, log_model: &mut LogModel) {
+        if let LogJob::Persist(persist) = &job {
+            log_model.persist_requested(persist);
+            if let Some(snapshot) = &persist.snapshot {
+                self.conf_index = self.conf_index.max(snapshot.index);
+            }
+
+            // While the log writer has work left, the WAL thread holds its lock.
+            if inline && self.log.next_step().is_none() {
+                self.writes_inline = Some(persist.seq);
+                self.log.push(job);
+                return;
+            }
+        }
+        self.to_log.push_back(job);
+    }
+
+    fn queue_file_job(&mut self, mut job: FileJob, now_ms: u64) {
+        match &mut job {
+            FileJob::HoldForFollowers(hold) => {
+                self.held = hold.first;
+                // The limit counts in the server's segments, and those of a run are tiny.
+                hold.bytes_max = hold.bytes_max.max(64 * wal::Options::default().segment_bytes);
+            }
+            FileJob::Read(read) => {
+                self.pending_log_reads.entry(read.peer.0).or_insert(now_ms);
+            }
+            _ => {}
+        }
+        self.files.push(job);
+    }
+
+    /// Retries a failed proposal if the server would, and otherwise ends its request.
     fn fail(&mut self, id: u64, error: ProposalError) {
         let repeated = self.waiters.get(&id).map_or(Err(error), |(proposal, since)| {
             let is_old = self.node().ticks() >= since + u64::from(super::ELECTION_TICKS);
             // Every second client has other endpoints.
             node::Waiting { proposal, is_movable: id % 2 == 1, is_old }.repeat(error, self.node().sickness())
         });
+
         if repeated.is_err() {
             self.waiters.remove(&id);
         }
+
         match repeated {
             Ok(again) => self.calls.push_back(again),
             // The request has its result, or may still be applied, like one without a response.
@@ -247,17 +268,17 @@ impl Process {
         if let ApplyJob::Entries(batch) = &job {
             let committed = self.consensus.node().raft().committed();
             let is_durable = |entry: &raft::Entry| env.log_model.is_persisted(entry.index, entry.term);
-            if let Some(entry) = batch
-                .entries()
-                .iter()
-                .find(|entry| entry.index > committed || (entry.changes_members() && !is_durable(entry)))
-            {
+            let is_too_early = |entry: &&raft::Entry| {
+                entry.index > committed || (entry.changes_members() && !is_durable(entry))
+            };
+            if let Some(entry) = batch.entries().iter().find(is_too_early) {
                 let index = entry.index;
                 return Err(Halt::Violation(format!(
                     "entry {index} is applied but not persisted or committed (commit index {committed})"
                 )));
             }
         }
+
         let is_free = self.to_node.is_empty() && self.to_apply.is_empty() && !self.compactor.has_turn;
         if inline && self.consensus.may_apply_inline(&mut job, &self.applier, || is_free) {
             self.apply_jobs(vec![job], env)?;
@@ -283,7 +304,8 @@ impl Process {
 fn describe_output(output: &Output) -> String {
     let mut line = String::new();
     if let Some(persist) = &output.persist {
-        let (seq, entries) = (persist.seq, persist.entries.len());
+        let seq = persist.seq;
+        let entries = persist.entries.len();
         line += &format!(", persist {seq}: {entries} entries, {:?}", persist.hard_state);
         if let Some(snapshot) = &persist.snapshot {
             line += &format!(", snapshot {}", snapshot.index);

@@ -84,7 +84,8 @@ impl Process {
     }
 
     pub(super) fn leases_are_due(&self, now_ms: u64) -> bool {
-        let (now_ms, clock) = (self.clock_ms(now_ms), self.lessor.clock());
+        let now_ms = self.clock_ms(now_ms);
+        let clock = self.lessor.clock();
         !self.confirms_leases
             && (self.lessor.backlog_wait_ms(now_ms) == Some(0) || clock.is_checkpoint_due(now_ms))
     }
@@ -97,7 +98,8 @@ impl Process {
 
     /// Collects expired leases. They are revoked after a linearizable read.
     pub(super) fn expire(&mut self, env: &mut Env<'_>) -> String {
-        let (now_ms, term) = (self.clock_ms(env.ledger.leases.now_ms), self.soft_state().term);
+        let now_ms = self.clock_ms(env.ledger.leases.now_ms);
+        let term = self.soft_state().term;
         let Some(due) = self.lessor.collect_due(now_ms, term, &Magnified(self.store().reader())) else {
             return String::new();
         };
@@ -109,7 +111,8 @@ impl Process {
 
     pub(super) fn revoke(&mut self, due: DueLeases, env: &mut Env<'_>) -> String {
         self.confirms_leases = false;
-        let (now_ms, term) = (self.clock_ms(env.ledger.leases.now_ms), self.soft_state().term);
+        let now_ms = self.clock_ms(env.ledger.leases.now_ms);
+        let term = self.soft_state().term;
         let applied = self.applier.index();
         let Some(mut due) = self.lessor.confirm_due(due, now_ms, term, applied) else {
             return "no longer leader: the expired leases are kept".into();

@@ -30,8 +30,11 @@ impl Process {
     pub(super) fn write_log(&mut self, env: &mut Env<'_>) -> ActionResult {
         if self.log.next_step().is_none() && !self.to_log.is_empty() {
             let arrived = 1 + env.rng.below(self.to_log.len() as u64) as usize;
-            self.to_log.drain(..arrived).for_each(|job| self.log.push(job));
+            for job in self.to_log.drain(..arrived) {
+                self.log.push(job);
+            }
         }
+
         let (line, persisted) = self.log_step(env)?;
         self.calls.extend(persisted.map(|seq| Input::Persisted { seq }));
         Ok(line)
@@ -40,9 +43,11 @@ impl Process {
     /// Executes a step of the log writer. Returns a description, and the sequence number of the last persisted write if
     /// there is a new one.
     pub(super) fn log_step(&mut self, env: &mut Env<'_>) -> Result<(String, Option<u64>), Halt> {
-        let (step, ops) = (self.log.next_step(), self.disk.ops());
+        let step = self.log.next_step();
+        let ops = self.disk.ops();
         let output = self.log.step().map_err(exit_with_context("log"))?;
         self.check_blocking(step.is_some_and(LogStep::may_block), ops)?;
+
         self.snapshots_saved += u64::from(output.recorded.is_some());
         if let Some(index) = output.released {
             self.push(Input::SnapshotSaved { index });
@@ -52,6 +57,7 @@ impl Process {
         if let Some(seq) = output.persisted {
             env.log_model.record_persisted(seq);
         }
+
         self.send(output.send, env.log_model)?;
         let line = format!("log: {step:?}, persisted {:?}, released {:?}", output.persisted, output.released);
         Ok((line, output.persisted))
@@ -63,13 +69,17 @@ impl Process {
         let ops = self.disk.ops();
         let held = self.held_segments();
         let done = self.files.step();
-        if held.zip(self.held_segments()).is_some_and(|(before, after)| after < before) {
+
+        let has_purged_held_segment =
+            held.zip(self.held_segments()).is_some_and(|(before, after)| after < before);
+        if has_purged_held_segment {
             return Err(Halt::Violation("a segment that is held for a follower was purged".into()));
         }
         self.check_blocking(step.may_block(), ops)?;
         if step == FileStep::PurgeSnapshots {
             check_snap_file(&self.disk).map_err(|error| self.failed_check(error))?;
         }
+
         match done {
             Ok(output) => {
                 if let Some(record) = &output.record {
@@ -122,6 +132,7 @@ impl Process {
         let Some(PendingInstall { installation, .. }) = self.installing.take() else {
             return self.save_database();
         };
+
         let line = match installation.step(committed)? {
             InstallOutput::Published(message, installation) => {
                 self.push(Input::Message(message));
@@ -144,6 +155,7 @@ impl Process {
     fn save_database(&mut self) -> std::io::Result<String> {
         let Some((message, bytes)) = self.incoming.pop_front() else { return Ok(String::new()) };
         let from = message.from.0;
+
         if let Err(error) = replica::check_snapshot(&message, MemberId(self.id()), self.applier.index()) {
             if error == SnapshotError::Outdated {
                 self.push(Input::Message(message));
@@ -155,9 +167,11 @@ impl Process {
             self.out.push(Outgoing::Received { from, ok: false });
             return Ok(format!("refused a snapshot: {finding:?}"));
         }
+
         let index = message.snapshot.as_ref().map(|snapshot| snapshot.index).unwrap_or_default();
         self.next_id += 1;
-        let (disk, len) = (Arc::new(self.disk.clone()), bytes.len() as u64);
+        let disk = Arc::new(self.disk.clone());
+        let len = bytes.len() as u64;
         let mut database = ReceivedDatabase::create(disk, SNAP_DIR.into(), index, self.next_id, len)?;
         database.inject(self.mutation);
         database.write(&bytes)?;

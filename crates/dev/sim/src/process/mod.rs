@@ -272,11 +272,13 @@ impl Process {
             (0..started.initial_ticks(ELECTION_TICKS)).map(|_| Input::Tick).collect();
         calls.extend(started.needs_snapshot().then_some(Input::ForceSnapshot));
         let StartedMember { wal, store, restored, .. } = started;
+
         let mut rng = Rng::new(seed);
         let limits = settings::buffer_limits(&mut rng);
         let mut config = settings::node_config(identity.member, seed, limits, &mut rng);
         config.snapshot_index = restored.snapshot_index;
         settings::inject(&mut config, mutation);
+
         #[cfg_attr(not(feature = "mutations"), allow(unused_mut))]
         let mut hub = WatchHub::new(store.revision()).with_bursts();
         #[cfg(feature = "mutations")]
@@ -287,18 +289,22 @@ impl Process {
         if mutation == Some(Mutation::MissedEventsForgotten) {
             hub.forget_missed();
         }
+
         let shared: Arc<dyn Disk> = Arc::new(disk.clone());
         let mut log = LogWriter::new(wal, shared.clone(), SNAP_DIR.into(), identity.no_fsync);
         log.inject(mutation);
+
         let keep = 1 + seed as usize % 2;
         let keep = Retention { segments: keep, snapshots: keep };
         let needed = restored.snapshot_index;
         let mut files = SnapshotFiles::new(shared, WAL_DIR.into(), SNAP_DIR.into(), keep, needed);
         files.inject(mutation);
+
         let conf_index = Index(store.consistent_index());
         let retain =
             *rng.pick(&[RetainedRevisions::Period(RETAINED_MS), RetainedRevisions::Count(RETAINED_COUNT)]);
         let compaction = AutoCompaction::new(retain, now_ms, store.revision());
+
         let applied = restored.applied;
         let snapshot = (restored.snapshot_index, restored.snapshot_term);
         let log_status = boot::database(disk).load_status().unwrap_or_default().log_status;
@@ -308,6 +314,7 @@ impl Process {
         node.restore_spilled(&files.survey(snapshot, if seed % 4 < 2 { u64::MAX } else { 0 }));
         let mut consensus = Consensus::new(node, log_status);
         consensus.inject(mutation);
+
         let mut applier =
             Applier::new(store, boot::database(disk), limits, applied, consensus.synced().clone());
         applier.inject(mutation);
@@ -318,6 +325,7 @@ impl Process {
         if first.starts_compaction {
             compactor.start();
         }
+
         let mut to_node = Inbox::new();
         to_node.inject(mutation);
         let mut reads = ReadQueue::new();
@@ -326,6 +334,7 @@ impl Process {
         let options = ClockOptions { checkpoint_ms, ..ClockOptions::default() };
         let mut lessor = Lessor::new(options, LEASE_EXTEND_MS);
         lessor.inject(mutation);
+
         Ok(Process {
             identity,
             disk: disk.clone(),
@@ -534,29 +543,34 @@ impl Process {
         Ok(line)
     }
 
+    /// Marks a tick as due for the raft thread, and sometimes starts maintenance.
+    fn begin_tick(&mut self, env: &mut Env<'_>) -> ActionResult {
+        self.tick_due = true;
+
+        if env.rng.once_in(PURGE_TICKS) {
+            self.files.push(FileJob::Purge);
+        }
+        if env.rng.once_in(MAINTENANCE_TICKS) {
+            self.push(Input::ForceSnapshot);
+        }
+        if env.rng.once_in(MAINTENANCE_TICKS) {
+            self.to_apply.push_back(ControlJob::Defragment.into());
+        }
+        if env.rng.once_in(MIGRATION_TICKS) {
+            self.applier
+                .store_mut()
+                .migrate_storage(store::Version::V3_5)
+                .map_err(exit_with_context("migrate"))?;
+            self.dispatch_buffer()?;
+        }
+
+        self.compact_automatically(env).map_err(Halt::Violation)?;
+        Ok("tick".into())
+    }
+
     fn perform(&mut self, step: Action, env: &mut Env<'_>) -> ActionResult {
         match step {
-            Action::Tick => {
-                self.tick_due = true;
-                if env.rng.once_in(PURGE_TICKS) {
-                    self.files.push(FileJob::Purge);
-                }
-                if env.rng.once_in(MAINTENANCE_TICKS) {
-                    self.push(Input::ForceSnapshot);
-                }
-                if env.rng.once_in(MAINTENANCE_TICKS) {
-                    self.to_apply.push_back(ControlJob::Defragment.into());
-                }
-                if env.rng.once_in(MIGRATION_TICKS) {
-                    self.applier
-                        .store_mut()
-                        .migrate_storage(store::Version::V3_5)
-                        .map_err(exit_with_context("migrate"))?;
-                    self.dispatch_buffer()?;
-                }
-                self.compact_automatically(env).map_err(Halt::Violation)?;
-                Ok("tick".into())
-            }
+            Action::Tick => self.begin_tick(env),
             Action::Node => self.run_raft(env),
             Action::Call => self.call_node(env),
             Action::Log => self.write_log(env),

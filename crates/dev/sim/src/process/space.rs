@@ -110,13 +110,15 @@ impl Process {
     /// Raises the alarm at the quota, as the next write of a client would, and lets the keeper decide. The caller passes
     /// [`SpaceAction::ClearAlarm`] to the leader.
     pub fn keep_space(&mut self, now_ms: u64, others: &[(u64, Turn)]) -> Option<SpaceAction> {
-        let (reader, now_ms, is_defragmenting) =
-            (self.store().reader(), self.clock_ms(now_ms), self.is_defragmenting());
+        let reader = self.store().reader();
+        let now_ms = self.clock_ms(now_ms);
+        let is_defragmenting = self.is_defragmenting();
         if reader.size_bytes() >= QUOTA_BYTES && !reader.alarms().is_active(pb::AlarmType::Nospace) {
             self.propose_nospace(self.id(), AlarmAction::Activate, QUOTA_USER);
         }
         self.space.turn_since_ms.take_if(|since_ms| !is_defragmenting || now_ms >= *since_ms + TURN_MS);
-        let (state, keeper) = (SpaceState::of(&reader, self.id(), is_defragmenting), &mut self.space.keeper);
+        let state = SpaceState::of(&reader, self.id(), is_defragmenting);
+        let keeper = &mut self.space.keeper;
         let action = keeper.observe(now_ms, state).then(|| keeper.decide(now_ms, others))??;
         if action == SpaceAction::Defragment {
             self.space.turn_since_ms = Some(now_ms);
@@ -127,8 +129,8 @@ impl Process {
 
     /// Proposes a compaction if history nearly fills the quota, and returns its revision.
     pub fn keep_history(&mut self, now_ms: u64) -> Option<i64> {
-        let (reader, is_leader) =
-            (self.store().reader(), self.node().raft().soft_state().role == raft::Role::Leader);
+        let reader = self.store().reader();
+        let is_leader = self.node().raft().soft_state().role == raft::Role::Leader;
         let history = &mut self.space.history;
         let revision = history.observe(now_ms, HistoryState::of(&reader), is_leader && !self.is_damaged)?;
         let usage = reader.kv().usage(reader.size_bytes(), reader.size_in_use_bytes());

@@ -60,7 +60,8 @@ impl Run<'_> {
         }
         self.entries_before_force = Some(before.restored.entries);
         self.run_all_lifetimes()?;
-        let (members, only_voter) = (&self.ledger.latest_model().members, BTreeMap::from([(id, false)]));
+        let members = &self.ledger.latest_model().members;
+        let only_voter = BTreeMap::from([(id, false)]);
         if *members != only_voter {
             return Err(format!("the members, with whether they are learners, are {members:?}"));
         }

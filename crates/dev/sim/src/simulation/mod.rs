@@ -77,12 +77,11 @@ impl Simulation {
     /// Returns the configuration of a long random run.
     #[must_use]
     pub fn new(seed: u64) -> Simulation {
-        let (lifetimes, steps) = (10, 400);
         Simulation {
             seed,
             mutation: None,
-            lifetimes,
-            steps,
+            lifetimes: 10,
+            steps: 400,
             crash_at: None,
             random_faults: true,
             traced: false,
@@ -124,6 +123,7 @@ impl Simulation {
     pub fn crash_at_every_op(seed: u64, steps: u64) -> Result<Report, Failure> {
         let short = Simulation { lifetimes: 2, steps, random_faults: false, ..Simulation::new(seed) };
         let without_crash = Simulation { lifetimes: 1, ..short.clone() }.execute()?;
+
         let mut sum = Report::default();
         for at in 1..=without_crash.disk_ops {
             sum += Simulation { crash_at: Some(at), ..short.clone() }.execute()?;
@@ -190,6 +190,7 @@ impl Run<'_> {
             let last = lifetime + 1 == self.plan.lifetimes;
             self.run_lifetime(last).or_else(|halt| self.handle_halt(halt))?;
         }
+
         self.report.entries = self.ledger.committed_count();
         self.report.replies = self.ledger.replies;
         self.report.events = self.watchers.events;
@@ -235,10 +236,12 @@ impl Run<'_> {
             let ops_max = if self.rng.once_in(4) { 12 } else { 150 };
             self.disk.crash_at_op(self.disk.ops() + 1 + self.rng.below(ops_max));
         }
+
         let mut process = self.start()?;
         if self.plan.random_faults && self.rng.once_in(2) {
             self.settle(&mut process)?;
         }
+
         let steps =
             if self.plan.random_faults { 1 + self.rng.below(self.plan.steps) } else { self.plan.steps };
         let arm_at = self.rng.below(steps);
@@ -249,6 +252,7 @@ impl Run<'_> {
             {
                 self.trace(|| reason);
             }
+
             self.report.steps += 1;
             let done = self.step(&mut process, &weights);
             self.report.snapshots += std::mem::take(&mut process.snapshots_saved);
@@ -261,6 +265,7 @@ impl Run<'_> {
             }
             done?;
         }
+
         if last || !self.plan.random_faults {
             self.settle(&mut process)?;
         }
@@ -292,6 +297,7 @@ impl Run<'_> {
                 Halt::Violation(format!("does not start: {reason}"))
             }
         };
+
         boot::check_outline(&self.disk, false).map_err(|error| Halt::Violation(error.0))?;
         let started = boot::boot(
             &self.disk,
@@ -302,15 +308,19 @@ impl Run<'_> {
         )
         .map_err(|error| to_halt(self, error.0))?;
         self.trace(|| boot::describe(&started));
+
         if let Some(before) = self.entries_before_force.take() {
             forced::check_kept(&started.restored, &before).map_err(Halt::Violation)?;
         }
         self.ledger.check_single_member_start(&started.restored, &started.store).map_err(Halt::Violation)?;
         self.log_model.check_start(&started.restored).map_err(Halt::Violation)?;
         self.log_model.reset(&started.restored);
-        let (seed, mutation) = (self.rng.next() >> 24, self.plan.mutation);
+
+        let seed = self.rng.next() >> 24;
+        let mutation = self.plan.mutation;
         let mut process =
             Process::new(&self.disk, self.identity, started, seed, 0, mutation).map_err(Halt::Violation)?;
+
         self.watchers.disconnect_all(self.identity.member);
         process.resume_watchers(&mut self.watchers).map_err(Halt::Violation)?;
         Ok(process)
@@ -325,12 +335,14 @@ impl Run<'_> {
         if self.rng.once_in(4) {
             self.propose(process);
         }
+
         let possible: Vec<(Action, u64)> = Action::ALL
             .into_iter()
             .zip(weights)
             .filter(|(step, _)| process.can_run(*step, &self.watchers, 0))
             .map(|(step, weight)| (step, if step == Action::Tick { 1 } else { *weight }))
             .collect();
+
         let mut at = self.rng.below(possible.iter().map(|(_, weight)| weight).sum());
         for (step, weight) in possible {
             if at < weight {
@@ -383,8 +395,13 @@ impl Run<'_> {
     fn settle(&mut self, process: &mut Process) -> Result<(), Halt> {
         let before = self.ledger.acknowledged;
         self.propose_noop(process);
-        let quick = [Action::Log, Action::Snap, Action::Apply, Action::Interval, Action::Commit];
-        let slow = [
+
+        let actions = [
+            Action::Log,
+            Action::Snap,
+            Action::Apply,
+            Action::Interval,
+            Action::Commit,
             Action::Defragment,
             Action::Compact,
             Action::Distribute,
@@ -393,12 +410,10 @@ impl Run<'_> {
             Action::Node,
             Action::Call,
         ];
+
         for round in 0.. {
-            let possible: Vec<Action> = quick
-                .into_iter()
-                .chain(slow)
-                .filter(|step| process.can_run(*step, &self.watchers, 0))
-                .collect();
+            let possible: Vec<Action> =
+                actions.into_iter().filter(|step| process.can_run(*step, &self.watchers, 0)).collect();
             if possible.is_empty() || round > SETTLE_STEPS_MAX {
                 return Err(Halt::Violation("the member does not become idle or does not respond".into()));
             }
@@ -408,6 +423,7 @@ impl Run<'_> {
                 break;
             }
         }
+
         self.trace(|| "idle".into());
         self.watchers.check_complete(&self.ledger).map_err(Halt::Violation)?;
         let has_outline = process.store().backend().has_outline();
@@ -443,6 +459,7 @@ impl Run<'_> {
             self.cut_power();
             return Ok(());
         }
+
         self.report.other_exits += 1;
         self.trace(|| format!("--- ends: {fault:?}"));
         if fault == Some(Fault::Stopped) { process.stop(&mut self.env()) } else { Ok(()) }

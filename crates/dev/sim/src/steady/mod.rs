@@ -50,7 +50,8 @@ impl Steady {
     /// A node does not start.
     pub fn new(seed: u64, change: impl Fn(&mut node::Config)) -> Result<Steady, String> {
         let mut rng = Rng::new(seed);
-        let (count, is_mixed) = (*rng.pick(&[3, 3, 5]), rng.once_in(4));
+        let count = *rng.pick(&[3, 3, 5]);
+        let is_mixed = rng.once_in(4);
         let members =
             (1..=count).map(|id| Member::new(id, count, is_mixed && id == 1, rng.next() >> 24, &change));
         Ok(Steady {
@@ -80,9 +81,12 @@ impl Steady {
             self.schedule(first_ms, at, Input::Tick);
         }
         self.run_until(FAULT_MS)?;
-        let (leader, before) = (self.leader().ok_or("no first leader")?, self.terms.len());
+
+        let leader = self.leader().ok_or("no first leader")?;
+        let before = self.terms.len();
         self.fault = Fault::draw(&mut self.rng, &self.members, leader);
         self.run_until(EXIT_MS)?;
+
         let leaving = self.leader().filter(|_| self.fault.spares_quorum() && self.rng.once_in(2));
         if let Some(at) = leaving {
             if self.rng.once_in(2) {
@@ -94,9 +98,11 @@ impl Steady {
             }
             self.members[at].is_down = true;
         }
+
         self.run_until(REST_MS)?;
         let rested = self.terms.len();
         self.run_until(END_MS)?;
+
         if self.fault.is_harmless() && leaving.is_none() && self.terms.len() > before {
             return Err("the leadership has moved without need".into());
         }
@@ -145,12 +151,14 @@ impl Steady {
         let now_ms = self.now_ms;
         self.terms.extend(output.leadership.filter(|soft| soft.role == Role::Leader).map(|soft| soft.term));
         self.send(at, now_ms, output.send);
+
         if let Some(write) = output.persist {
             let done_ms =
                 self.members[at].write(now_ms, write.must_sync, |ms| self.fault.sync_end_ms(at, ms));
             self.send(at, done_ms, write.send);
             self.schedule(done_ms, at, Input::Persisted { seq: write.seq });
         }
+
         for entry in output.apply.iter().filter(|entry| !entry.data.is_empty()) {
             match self.committed.insert(entry.data.slice(..8), entry.index) {
                 None => self.committed_at_ms = now_ms,
@@ -161,6 +169,7 @@ impl Steady {
         if let Some(last) = output.apply.last() {
             self.schedule(now_ms, at, Input::Applied { index: last.index });
         }
+
         if let Some(peer) = output.check_link {
             self.schedule(
                 now_ms + 10 * TICK_MS,

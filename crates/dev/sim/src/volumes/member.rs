@@ -173,7 +173,8 @@ impl Member {
     }
 
     fn describe_files(&self) -> String {
-        let (disk, dir) = (&self.disk, Path::new(WAL_DIR));
+        let disk = &self.disk;
+        let dir = Path::new(WAL_DIR);
         let lengths = disk
             .list(dir)
             .unwrap_or_default()

@@ -95,18 +95,21 @@ impl FullVolumes {
     /// Returns the violation and the kind of run.
     pub fn execute(mut self) -> Result<(), String> {
         let result = self.fill().and_then(|()| self.empty()).and_then(|()| self.fill());
-        let (count, volume) = (self.members.len(), self.members[0].volumes.database.bytes);
+        let count = self.members.len();
+        let volume = self.members[0].volumes.database.bytes;
         result.map_err(|what| format!("{what}, with {count} volumes of {volume} bytes and {:?}", self.shape))
     }
 
     /// Writes through all members until each of them refuses.
     fn fill(&mut self) -> Result<(), String> {
-        let (mut request, is_older_data) = (self.next_puts(), self.is_older_data);
+        let mut request = self.next_puts();
+        let is_older_data = self.is_older_data;
         self.run_until("fill the database", |run| {
             let mut is_full = true;
             for at in 0..run.members.len() {
                 let fits = |member: &Member, request: &pb::TxnRequest| {
-                    let (reader, cost_bytes) = (&member.reader, store::quota::txn_cost(request));
+                    let reader = &member.reader;
+                    let cost_bytes = store::quota::txn_cost(request);
                     match is_older_data {
                         true => {
                             Some(reader.reported_sizes().0 + cost_bytes)
@@ -124,7 +127,8 @@ impl FullVolumes {
             is_full
         })?;
 
-        let (reader, limit) = (&self.members[0].reader, self.members[0].volumes.database_limit());
+        let reader = &self.members[0].reader;
+        let limit = self.members[0].volumes.database_limit();
         let reserved_bytes = if is_older_data { 0 } else { reader.quota().tombstone_bytes };
         match Some((reader.size_in_use_bytes() + reserved_bytes) / 8 * 10) < limit {
             true => Err(format!("writes end with {} bytes in use", reader.size_in_use_bytes())),

@@ -13,6 +13,7 @@ impl World {
         let host = 1 + self.rng.below(HOSTS);
         let id = self.fleet.hosts[&host].id;
         let until_ms = self.now_ms() + self.rng.below(3 * HOLD_MS);
+
         match self.rng.below(200) {
             // The checkers know only the cluster of the first list.
             0..=2 if self.ledger.leader_count() > 0 => self.change_list(),
