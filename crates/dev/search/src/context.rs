@@ -69,6 +69,7 @@ impl Context {
             self.outcomes.clear();
             self.members.clear();
         }
+
         let outcome =
             self.outcomes.entry(FixedState::default().hash_one((member, step))).or_insert_with(|| {
                 let mut next = Member::clone(member);
@@ -81,10 +82,8 @@ impl Context {
                         let text = panic.downcast_ref::<String>().map(String::as_str);
                         let detail =
                             text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("panic").to_owned();
-                        (
-                            member.clone(),
-                            [Effect::Violated(Violation { property: Property::Assertion, detail })].into(),
-                        )
+                        let violation = Violation { property: Property::Assertion, detail };
+                        (member.clone(), [Effect::Violated(violation)].into())
                     }
                 }
             });

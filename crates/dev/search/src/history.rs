@@ -128,7 +128,8 @@ impl History {
         by: &Member,
         members: &[Hashed<Member>],
     ) -> Checked {
-        let (index, term) = (entry.index, by.raft().soft_state().term);
+        let index = entry.index;
+        let term = by.raft().soft_state().term;
         if by.is_leader() {
             let voters = &by.store.conf_state.voters;
             let copies = voters.iter().filter(|id| members[id.0 as usize - 1].disk.contains(entry)).count();
@@ -140,6 +141,7 @@ impl History {
                 self.committed.push((entry.clone(), term));
             }
         }
+
         self.check_agreement(entry)?;
         let committed_in = &mut self.committed[index.0 as usize - 1].1;
         if by.is_leader() {

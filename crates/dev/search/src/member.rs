@@ -90,13 +90,22 @@ impl Member {
         if is_go {
             config.ahead_bytes_max = 0;
         }
+
         let (store, restored) = disk.load();
         let mut node = Node::new(config.clone(), restored).expect("a member can start after a crash");
         if is_go {
             node.accept_unknown_voters();
         }
-        let (writes, jobs, waiting) = Default::default();
-        Member { config, node, is_go, disk, store, writes, jobs, waiting }
+        Member {
+            config,
+            node,
+            is_go,
+            disk,
+            store,
+            writes: VecDeque::new(),
+            jobs: VecDeque::new(),
+            waiting: BTreeMap::new(),
+        }
     }
 
     pub(crate) fn raft(&self) -> &Raft {
@@ -114,19 +123,27 @@ impl Member {
 
     pub(crate) fn step(&mut self, step: &Step) -> Vec<Effect> {
         let mut effects = Vec::new();
-        let (was_leader, committed) = (self.is_leader(), self.raft().committed());
+        let was_leader = self.is_leader();
+        let committed = self.raft().committed();
         self.execute(step, &mut effects);
-        effects.extend((self.is_leader() && !was_leader).then_some(Effect::Elected));
+
+        if self.is_leader() && !was_leader {
+            effects.push(Effect::Elected);
+        }
         let entries = self.raft().committed_after(committed);
         effects.extend(entries.map(|entry| Effect::Committed(Hashed::new(entry.clone()))));
+
         loop {
             let output = self.node.take_output();
             let inputs = self.carry_out(output, &mut effects);
             if inputs.is_empty() {
                 break;
             }
-            inputs.into_iter().for_each(|input| self.node.step(input));
+            for input in inputs {
+                self.node.step(input);
+            }
         }
+
         self.node.assert_invariants();
         effects
     }
@@ -182,26 +199,29 @@ impl Member {
             cover(effects, Coverage::HintIgnored, remove_hints(&mut message));
         }
         let Message { kind, from, term, index, log_term, .. } = message;
-        let (raft, own_term) = (self.raft(), self.raft().soft_state().term);
+
+        let raft = self.raft();
+        let own_term = self.raft().soft_state().term;
         let committed = raft.committed();
         let is_receipt = kind == MessageKind::HeartbeatResp && log_term.0 > 0 && self.is_leader();
         let is_foreign = is_receipt && term == own_term && raft.term_at(index) != Some(log_term);
         cover(effects, Coverage::ReceiptOfOtherEntries, is_foreign);
         cover(effects, Coverage::ReceiptOfOldTerm, is_receipt && term < own_term);
-        cover(
-            effects,
-            Coverage::LateBoundProposal,
-            kind == MessageKind::Prop && term.0 > 0 && term < own_term,
-        );
+        let is_late_proposal = kind == MessageKind::Prop && term.0 > 0 && term < own_term;
+        cover(effects, Coverage::LateBoundProposal, is_late_proposal);
+
         let progress =
             |raft: &Raft| raft.progress().find(|peer| peer.id == from).map(|peer| (peer.state, peer.next));
         let before = progress(raft);
 
         self.node.step(Input::Message(message));
 
-        if let (true, Some(before), Some(after)) = (is_receipt, before, progress(self.raft())) {
-            cover(effects, Coverage::ReceiptOpenedWindow, after.1 > before.1);
-            if is_foreign && (before.0, after.0) == ("probe", "replicate") {
+        if is_receipt
+            && let Some((state_before, next_before)) = before
+            && let Some((state, next)) = progress(self.raft())
+        {
+            cover(effects, Coverage::ReceiptOpenedWindow, next > next_before);
+            if is_foreign && (state_before, state) == ("probe", "replicate") {
                 violate(
                     effects,
                     Property::Receipt,
@@ -221,13 +241,19 @@ impl Member {
         let truncates = write.entries.first().is_some_and(|first| first.index <= self.disk.last_index());
         cover(effects, Coverage::Truncation, truncates);
         self.disk.write(&write);
-        write.send.into_iter().for_each(|message| self.send(message, effects));
+        for message in write.send {
+            self.send(message, effects);
+        }
         self.node.step(Input::Persisted { seq: write.seq });
     }
 
     fn apply(&mut self, effects: &mut Vec<Effect>) {
         match self.jobs.pop_front().expect("each task has its job") {
-            Job::Entries(entries) => entries.into_iter().for_each(|entry| self.apply_entry(entry, effects)),
+            Job::Entries(entries) => {
+                for entry in entries {
+                    self.apply_entry(entry, effects);
+                }
+            }
             Job::Restore(snapshot) => {
                 cover(effects, Coverage::SnapshotOverProposal, !self.waiting.is_empty());
                 assert!(snapshot.index > self.store.index, "a snapshot is older than the store");
@@ -238,12 +264,11 @@ impl Member {
     }
 
     fn apply_entry(&mut self, entry: Entry, effects: &mut Vec<Effect>) {
-        let (index, is_ahead) = (entry.index, !self.disk.contains(&entry));
-        cover(
-            effects,
-            if self.is_leader() { Coverage::LeaderAhead } else { Coverage::FollowerAhead },
-            is_ahead,
-        );
+        let index = entry.index;
+        let is_ahead = !self.disk.contains(&entry);
+        let coverage = if self.is_leader() { Coverage::LeaderAhead } else { Coverage::FollowerAhead };
+        cover(effects, coverage, is_ahead);
+
         let change = storage::apply(&mut self.store, &entry);
         if entry.changes_members() {
             if is_ahead {
@@ -272,13 +297,12 @@ impl Member {
         if crash == Crash::TornWrite {
             disk.append(self.torn_entries());
         }
+
         cover(effects, Coverage::AppliedEntryForgotten, self.store.index > disk.last_index());
         let known = disk.written.commit.max(disk.database_index);
-        cover(
-            effects,
-            Coverage::ChangeForgotten,
-            self.raft().committed_after(known).any(Entry::changes_members),
-        );
+        let forgets_change = self.raft().committed_after(known).any(Entry::changes_members);
+        cover(effects, Coverage::ChangeForgotten, forgets_change);
+
         // The numbers of read requests come from the seed, which differs between starts.
         let config = Config { seed: self.config.seed + MEMBERS_MAX, ..self.config.clone() };
         *self = Member::start(config, self.is_go, disk);
@@ -292,11 +316,14 @@ impl Member {
     /// Queues the work of an output, and returns the inputs that follow from it at once.
     fn carry_out(&mut self, output: Output, effects: &mut Vec<Effect>) -> Vec<Input> {
         let mut inputs = Vec::new();
-        output.send.into_iter().for_each(|message| self.send(message, effects));
+        for message in output.send {
+            self.send(message, effects);
+        }
         for message in output.send_snapshot {
             inputs.push(Input::SnapshotSent { peer: message.to, ok: true });
             self.send(Message { snapshot: Some(Box::new(self.store.clone())), ..message }, effects);
         }
+
         if let Some(write) = output.persist {
             self.writes.push_back(write);
             effects.push(Effect::WriteQueued);
@@ -306,14 +333,13 @@ impl Member {
             self.jobs.push_back(job);
             effects.push(Effect::JobQueued);
         }
+
         for read in output.reads {
-            cover(
-                effects,
-                if self.is_leader() { Coverage::LeaderRead } else { Coverage::FollowerRead },
-                true,
-            );
+            let coverage = if self.is_leader() { Coverage::LeaderRead } else { Coverage::FollowerRead };
+            effects.push(Effect::Covered(coverage));
             effects.push(Effect::Read(read));
         }
+
         for (id, error) in output.failed {
             let Some((name, repetitions)) = self.waiting.remove_entry(&(id as u8)) else { continue };
             cover(effects, Coverage::OutcomeLeftOpen, error == ProposalError::LeaderLost && !self.is_go);
@@ -331,6 +357,7 @@ impl Member {
         if self.is_go {
             remove_hints(&mut message);
         }
+
         if message.kind == MessageKind::AppResp && !message.reject && message.index > self.disk.last_index() {
             violate(
                 effects,
@@ -367,7 +394,8 @@ fn remove_hints(message: &mut Message) -> bool {
         message.entries.clear();
     }
     if matches!(message.kind, MessageKind::Heartbeat | MessageKind::HeartbeatResp | MessageKind::ReadIndex) {
-        (message.index, message.log_term) = (Index(0), Term(0));
+        message.index = Index(0);
+        message.log_term = Term(0);
     }
     *message != original
 }

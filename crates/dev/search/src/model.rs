@@ -175,22 +175,34 @@ impl Execution {
         if world.members.is_empty() {
             return actions.extend(scenario.go_members.iter().rev().copied().map(Action::Start));
         }
+
         let next: Vec<usize> =
             world.runnable().take(if scenario.is_unordered { usize::MAX } else { 1 }).collect();
         let has_events = self.position < scenario.script.len();
         let is_any_next = next.is_empty() || scenario.is_unordered;
         actions.extend(next.iter().copied().map(Action::Run));
-        actions.extend((has_events && is_any_next).then_some(Action::Proceed));
-        actions.extend((!has_events && next.is_empty()).then_some(Action::Recover));
+        if has_events && is_any_next {
+            actions.push(Action::Proceed);
+        }
+        if !has_events && next.is_empty() {
+            actions.push(Action::Recover);
+        }
+
         if self.deviations_left == 0 {
             return;
         }
+
         let mut offer = |deviation| actions.push(Action::Deviate(deviation));
         if has_events && !is_any_next {
             offer(Deviation::ProceedEarly);
         }
-        world.stalled.iter().for_each(|queue| offer(Deviation::Event(Event::Resume(*queue))));
-        next.iter().for_each(|at| self.task_deviations(*at, scenario, &mut offer));
+        for queue in &world.stalled {
+            offer(Deviation::Event(Event::Resume(*queue)));
+        }
+        for at in &next {
+            self.task_deviations(*at, scenario, &mut offer);
+        }
+
         // The state of a member does not change while others take steps, so faults only precede its own steps.
         let is_next = |id: Id| is_any_next || world.tasks[next[0]].queue.member() == id;
         for id in world.ids().filter(|id| world.is_running(*id) && is_next(*id)) {
@@ -243,6 +255,7 @@ impl Execution {
                 return without_coverage(context, |context| self.world.recover(context));
             }
         }
+
         // Without a choice, the states up to the next events of the script need not be stored.
         if self.deviations_left == 0 && !search.scenario.is_unordered {
             self.world.settle(context)?;

@@ -131,12 +131,14 @@ impl World {
         if !self.is_running(id) {
             return Ok(());
         }
+
         let at = id as usize - 1;
         let (member, effects) = context.step(&self.members[at], step);
         if !matches!(step, Step::Expire(Timeout::Lease) | Step::AcceptUnknownVoters) {
             context.log(|| trace::describe(step, &member));
         }
         self.members[at] = member;
+
         for effect in effects.iter() {
             match effect {
                 Effect::Sent(message) => self.send(id, message),
@@ -144,7 +146,9 @@ impl World {
                 Effect::JobQueued => self.tasks.push(Task { queue: Queue::Store(id), step: Step::Apply }),
                 Effect::Elected => {
                     self.history.on_elected(self.members[at].raft())?;
-                    context.covered.extend((self.leaders().count() > 1).then_some(Coverage::TwoLeaders));
+                    if self.leaders().count() > 1 {
+                        context.covered.insert(Coverage::TwoLeaders);
+                    }
                 }
                 Effect::Committed(entry) => {
                     self.history.on_committed(entry, &self.members[at], &self.members)?;
