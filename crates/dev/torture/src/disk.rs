@@ -63,7 +63,9 @@ impl Disk {
         // A filter cannot be removed, so it gets a thread of its own.
         let listener =
             std::thread::scope(|scope| scope.spawn(filtered).join()).map_err(|_| "a thread panicked")??;
-        let (dir, faults, is_sparse) = (self.dir.clone(), Arc::clone(&self.faults), self.is_sparse);
+        let dir = self.dir.clone();
+        let faults = Arc::clone(&self.faults);
+        let is_sparse = self.is_sparse;
         let wal_dir = self.wal_dir.display().to_string();
         std::thread::spawn(move || serve(&listener, &dir, &wal_dir, &faults, is_sparse));
         Ok(())
@@ -86,7 +88,8 @@ impl Disk {
     /// Gives all free space to a file, or empties that file.
     fn resize_filler(&self, is_full: bool) -> Result {
         let filler = File::create(self.dir.join("filler"))?;
-        let (mut size_bytes, mut step_bytes) = (0, SIZE_BYTES);
+        let mut size_bytes = 0;
+        let mut step_bytes = SIZE_BYTES;
         while is_full && step_bytes >= 4096 {
             match fallocate(&filler, FallocateFlags::empty(), size_bytes, step_bytes) {
                 Ok(()) => size_bytes += step_bytes,
@@ -123,7 +126,8 @@ impl Disk {
         const BEFORE_KEY: usize = 17 + 2;
         const RECORD_BYTES: usize = BEFORE_KEY + CANARY.0.len() + 8 + CANARY.1.len();
         let path = self.dir.join("member/snap/db");
-        let (bytes, file) = (std::fs::read(&path)?, File::options().write(true).open(&path)?);
+        let bytes = std::fs::read(&path)?;
+        let file = File::options().write(true).open(&path)?;
         let mut flipped = bytes.clone();
         // Free pages may hold old copies of the record.
         for key in memchr::memmem::find_iter(&bytes, CANARY.0) {

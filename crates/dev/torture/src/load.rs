@@ -53,6 +53,7 @@ pub fn start<'a>(
                 }
             });
         };
+
         repeat(60, Worker::use_register);
         repeat(150, Worker::append_to_ledger);
         repeat(200, Worker::use_lock);
@@ -70,7 +71,9 @@ pub fn watch_stalls(record: &Mutex<Record>, is_done: &AtomicBool) {
     while !is_done.load(Relaxed) {
         sleep(Duration::from_millis(100));
         let now = now_ms();
-        record.lock().stalls.extend((now - before > STALL_MS).then_some(before..now));
+        if now - before > STALL_MS {
+            record.lock().stalls.push(before..now);
+        }
         before = now;
     }
 }
@@ -95,10 +98,12 @@ impl<'a> Worker<'a> {
         self.called = now_ms();
         let mut result = self.clients.call(self.member, send);
         self.returned = now_ms() + 1;
+
         let mut record = self.record.lock();
         if result.is_ok() && (was_damaged || record.has_hidden_damage(self.member)) {
             result = Err("ignored response of a damaged member".into());
         }
+
         let error = result.as_ref().err().map(ToString::to_string).unwrap_or_default();
         // These errors are correct responses of a working cluster.
         let is_ok =
@@ -106,10 +111,10 @@ impl<'a> Worker<'a> {
         if error.contains("prefix quota exceeded") {
             record.violations.push(format!("a {kind} outside of {FLOOD} has failed: {error}"));
         }
+
         let Worker { called, returned, .. } = *self;
-        record
-            .requests
-            .push((Request { member: self.member as u64 + 1, kind, called, returned, is_ok }, error));
+        let request = Request { member: self.member as u64 + 1, kind, called, returned, is_ok };
+        record.requests.push((request, error));
         result.ok()
     }
 
@@ -130,17 +135,20 @@ impl<'a> Worker<'a> {
     }
 
     fn use_register(&mut self) -> Option<()> {
-        // A value that is no number becomes 0, which no client writes.
+        // A value that is not a number becomes 0, which no client writes.
         let number =
             |kvs: &[KeyValue]| kvs.first().map(|kv| String::from_utf8_lossy(&kv.value).parse().unwrap_or(0));
-        let (register, new) = (self.rng.usize(..REGISTERS), unique());
+        let register = self.rng.usize(..REGISTERS);
+        let new = unique();
         let key = format!("register/{register}");
         let write = put(&key, &new.to_string(), 0);
+
         if self.rng.u8(..3) == 0 {
             let response = self.call("put", |c| c.put(write));
             self.record_register(register, Op::Write(Some(new)), response.is_some());
             return Some(());
         }
+
         let old = number(&self.call("range", |c| c.range(client::range::key(key)))?.kvs);
         self.record_register(register, Op::Read(old), true);
         match self.call("txn", |c| c.txn(swap(old, write))) {
@@ -153,7 +161,8 @@ impl<'a> Worker<'a> {
     }
 
     fn append_to_ledger(&mut self) -> Option<()> {
-        let (key, value) = (format!("{LEDGER}{}", unique()), self.rng.u64(..).to_string());
+        let key = format!("{LEDGER}{}", unique());
+        let value = self.rng.u64(..).to_string();
         self.call("put", |c| c.put(put(&key, &value, 0)))?;
         self.record.lock().acknowledged.insert(key, value);
         Some(())
@@ -175,8 +184,10 @@ impl<'a> Worker<'a> {
     }
 
     fn use_lock(&mut self) -> Option<()> {
-        let (id, lock) = (self.grant()?, self.rng.usize(..2));
+        let id = self.grant()?;
+        let lock = self.rng.usize(..2);
         let txn = self.call("txn", |c| c.txn(swap(None, put(&format!("{LEASED}lock{lock}"), "", id))))?;
+
         if let Some(holder) = found(&txn).first() {
             self.record_lease(holder.lease, locks::Op::Seen);
         } else if txn.succeeded {
@@ -192,6 +203,7 @@ impl<'a> Worker<'a> {
                 return Some(());
             }
         }
+
         let revoked = self.call("revoke", |c| c.lease_revoke(pb::LeaseRevokeRequest { id }));
         self.record_lease(id, revoked.map_or(locks::Op::MaybeRevoked, |_| locks::Op::Revoked));
         self.renew(id);
@@ -216,7 +228,8 @@ impl<'a> Worker<'a> {
         let value = "x".repeat(LARGE_BYTES * 6 / FLOOD_WRITES);
         let burst = |client: &'a Client| async move {
             let writes = (0..FLOOD_WRITES).map(|number| {
-                let (client, request) = (client.clone(), put(&format!("{FLOOD}{}", number % 5), &value, 0));
+                let client = client.clone();
+                let request = put(&format!("{FLOOD}{}", number % 5), &value, 0);
                 let patience = Duration::from_millis(if number % 3 == 0 { 20 } else { 3000 });
                 tokio::time::timeout(patience, async move { client.put(request).await })
             });

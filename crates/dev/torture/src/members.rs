@@ -18,8 +18,9 @@ const RESTART_PAUSE_MS: u64 = 1000;
 
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 enum Membership {
+    /// The member bootstraps the cluster with the others, and has not served yet.
     #[default]
-    Founding,
+    Initial,
     Established,
     /// The data is lost, and the member with this id has to be replaced.
     Lost(u64),
@@ -84,18 +85,19 @@ impl<'a> Members<'a> {
         if faults == self.faults {
             return Ok(());
         }
+
         let before = std::mem::replace(&mut self.faults, faults.clone());
         network::apply(&faults)?;
         for (at, disk) in self.disks.iter_mut().enumerate() {
             disk.apply(faults.iter().filter(|fault| fault.member == at).cloned().collect())?;
         }
+
         for fault in faults.iter().filter(|fault| !before.contains(fault)) {
-            self.record
-                .lock()
-                .faults
-                .push(Fault { during_ms: now_ms()..fault.during_ms.end, ..fault.clone() });
+            let begun = Fault { during_ms: now_ms()..fault.during_ms.end, ..fault.clone() };
+            self.record.lock().faults.push(begun);
             self.begin(fault)?;
         }
+
         for recorded in &mut self.record.lock().faults {
             if before.iter().any(|fault| fault.variant == recorded.variant) {
                 recorded.during_ms.end = now_ms();
@@ -106,10 +108,12 @@ impl<'a> Members<'a> {
 
     fn begin(&mut self, fault: &Fault) -> Result {
         let at = fault.member;
-        let (member, state) = (&mut self.cluster.members[at], &mut self.states[at]);
+        let member = &mut self.cluster.members[at];
+        let state = &mut self.states[at];
         if fault.kind == Kind::Switch {
             state.next_program = (state.program + 1) % self.options.programs.len();
         }
+
         match (fault.kind, member.pid()) {
             (_, Some(pid)) if fault.is_graceful() => {
                 state.is_terminating = true;
@@ -143,16 +147,21 @@ impl<'a> Members<'a> {
         for &at in &affected {
             self.disks[at].drive()?.schedule_cut(fault.variant ^ at as u64)?;
         }
+
         for &at in &affected {
             let loss = self.disks[at].drive()?.await_cut()?;
             self.record.lock().note(at, loss);
         }
+
         // The signal comes first, because a machine without power cannot react to I/O errors.
         for pid in affected.iter().filter_map(|at| self.cluster.members[*at].pid()) {
             process::signal(pid, "KILL");
         }
+
         // A mount of Btrfs can wait for another drive that still hangs.
-        affected.iter().try_for_each(|at| self.disks[*at].drive()?.disconnect())?;
+        for &at in &affected {
+            self.disks[at].drive()?.disconnect()?;
+        }
         for &at in &affected {
             self.cluster.members[at].kill();
             self.disks[at].drive()?.remount()?;
@@ -171,13 +180,14 @@ impl<'a> Members<'a> {
                 }
                 continue;
             }
+
             let kinds = || self.faults.iter().filter(|fault| fault.affects(at)).map(|fault| fault.kind);
             let state = &mut self.states[at];
             if let Some(pid) = self.cluster.members[at].pid() {
-                if std::mem::replace(&mut state.is_paused, kinds().any(|kind| kind == Kind::Pause))
-                    != state.is_paused
-                {
-                    process::signal(pid, if state.is_paused { "STOP" } else { "CONT" });
+                let must_pause = kinds().any(|kind| kind == Kind::Pause);
+                if state.is_paused != must_pause {
+                    state.is_paused = must_pause;
+                    process::signal(pid, if must_pause { "STOP" } else { "CONT" });
                 }
             } else if !kinds().any(Kind::prevents_start) && now_ms() >= state.next_start_ms {
                 self.start(at)?;
@@ -189,14 +199,17 @@ impl<'a> Members<'a> {
     fn start(&mut self, at: usize) -> Result {
         let state = &mut self.states[at];
         state.program = state.next_program;
+
         let program = &self.options.programs[state.program];
         let member = &mut self.cluster.members[at];
         member.program.clone_from(&program.path);
         member.variables = program.variables(&self.options.programs, &self.lived);
         // Without a supervisor, a careful operator starts the member.
-        member.joins |= state.membership != Membership::Founding && !self.lived.has(Trait::Supervised);
+        member.joins |= state.membership != Membership::Initial && !self.lived.has(Trait::Supervised);
         self.disks[at].attach(|| Ok(self.cluster.spawn(at)?))?;
-        (state.is_paused, state.is_terminating) = (false, false);
+
+        state.is_paused = false;
+        state.is_terminating = false;
         state.had_full_disk = self.disks[at].is_full;
         state.next_start_ms = now_ms() + RESTART_PAUSE_MS;
         self.record.lock().note(at, format!("started {}", program.path.display()));
@@ -204,15 +217,18 @@ impl<'a> Members<'a> {
     }
 
     fn watch(&mut self, at: usize) -> Result {
-        let (member, state) = (&mut self.cluster.members[at], &mut self.states[at]);
+        let member = &mut self.cluster.members[at];
+        let state = &mut self.states[at];
         let is_balsa = self.options.programs[state.program].is_balsa();
         let memory_bytes = member.pid().filter(|_| is_balsa).and_then(anonymous_bytes).unwrap_or(0);
         let mut record = self.record.lock();
         record.memory_max_bytes = record.memory_max_bytes.max(memory_bytes);
         state.had_full_disk |= self.disks[at].is_full;
+
         let Some(status) = member.take_exit() else { return Ok(()) };
         record.note(at, format!("ended with {status}"));
         let log = member.log_tail();
+
         let has_cause =
             state.is_terminating || state.had_full_disk || state.membership == Membership::Joining;
         // As in Go etcd, the initial check ends a member if other faults keep a quorum from deciding who has the flipped bit.
@@ -221,6 +237,7 @@ impl<'a> Members<'a> {
         if (has_cause || has_met_flip) && !log.contains("panicked at") {
             return Ok(());
         }
+
         let last = log.lines().last().unwrap_or_default();
         Err(format!("{} ended without a cause ({status}) at {}: {last}", member.name, now_ms()).into())
     }
@@ -230,6 +247,7 @@ impl<'a> Members<'a> {
         let is_healthy =
             |other: &usize| *other != at && !self.faults.iter().any(|fault| fault.affects(*other));
         let Some(via) = (0..self.states.len()).find(is_healthy) else { return Ok(false) };
+
         // A long wait would delay the start and the end of other faults.
         let limit = (!self.faults.is_empty()).then_some(Duration::from_millis(400));
         self.clients.call(via, |client| async move {
@@ -254,37 +272,52 @@ impl<'a> Members<'a> {
         if let Some(at) = (0..self.states.len()).find(is_down) {
             return Err(format!("m{} has not stopped or started yet", at + 1).into());
         }
-        (0..self.states.len())
-            .try_for_each(|at| self.probe(at).map_err(|e| format!("m{}: {e}", at + 1).into()))
+
+        for at in 0..self.states.len() {
+            self.probe(at).map_err(|e| format!("m{}: {e}", at + 1))?;
+        }
+        Ok(())
+    }
+
+    /// Fails unless the data of a member that had damage is intact again. Requests the repairs that an operator would.
+    fn check_repaired(&mut self, at: usize) -> Result {
+        let body = self.clients.call(at, |c| c.http_get("/health?detailed=true"))?.into_body();
+        let state = &serde_json::from_str::<serde_json::Value>(&body)?["data"]["state"];
+
+        // A copy of another database is no independent evidence, so only an operator may be able to settle this dispute.
+        if state == "disputed" && self.disks.iter().any(Disk::has_unconfirmed_copy) {
+            self.disks[at].request_repair()?;
+            self.record.lock().note(at, "disputed, and marked as damaged");
+        }
+
+        for other in (0..self.states.len()).filter(|other| *other != at && state == "damaged") {
+            if self.disks[other].has_copy_of(self.states[at].id)
+                && self.record.lock().damaged == Some(at)
+                && !self.states[other].has_copied_damage
+            {
+                self.states[other].has_copied_damage = true;
+                self.disks[other].request_repair()?;
+                self.record.lock().note(other, "has a copy of the damage, and is marked as damaged");
+            }
+        }
+
+        if state != "intact" {
+            return Err(format!("the state of its damaged data is {state}").into());
+        }
+
+        let is_repaired = self.disks[at].remove_damaged_files()? > 0;
+        let mut record = self.record.lock();
+        record.note(at, if is_repaired { "repaired" } else { "intact without a repair" });
+        record.damaged.take_if(|damaged| *damaged == at);
+        self.states[at].has_copied_damage = false;
+        Ok(())
     }
 
     fn probe(&mut self, at: usize) -> Result {
         if self.record.lock().damaged == Some(at) || self.states[at].has_copied_damage {
-            let body = self.clients.call(at, |c| c.http_get("/health?detailed=true"))?.into_body();
-            let state = &serde_json::from_str::<serde_json::Value>(&body)?["data"]["state"];
-            // A copy is no witness, so only an operator may be able to settle this dispute.
-            if state == "disputed" && self.disks.iter().any(Disk::has_unconfirmed_copy) {
-                self.disks[at].request_repair()?;
-                self.record.lock().note(at, "disputed, and marked as damaged");
-            }
-            for other in (0..self.states.len()).filter(|other| *other != at && state == "damaged") {
-                if self.disks[other].has_copy_of(self.states[at].id)
-                    && self.record.lock().damaged == Some(at)
-                    && !std::mem::replace(&mut self.states[other].has_copied_damage, true)
-                {
-                    self.disks[other].request_repair()?;
-                    self.record.lock().note(other, "has a copy of the damage, and is marked as damaged");
-                }
-            }
-            if state != "intact" {
-                return Err(format!("the state of its damaged data is {state}").into());
-            }
-            let is_repaired = self.disks[at].remove_damaged_files()? > 0;
-            let mut record = self.record.lock();
-            record.note(at, if is_repaired { "repaired" } else { "intact without a repair" });
-            record.damaged.take_if(|damaged| *damaged == at);
-            self.states[at].has_copied_damage = false;
+            self.check_repaired(at)?;
         }
+
         self.clients.call(at, |c| c.put(put("probe", "", 0)))?;
         let status = self.clients.call(at, |c| c.status(pb::StatusRequest {}))?;
         let state = &mut self.states[at];

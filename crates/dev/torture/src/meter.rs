@@ -32,9 +32,11 @@ struct Turn {
 
 impl Turn {
     fn new(clients: &Clients, first: usize) -> Result<Turn> {
-        let (mut options, has_moved) = (clients.options.clone(), Arc::new(AtomicBool::new(false)));
+        let mut options = clients.options.clone();
+        let has_moved = Arc::new(AtomicBool::new(false));
         options.endpoints.rotate_left(first);
-        let (flag, preferred) = (Arc::clone(&has_moved), options.endpoints[0].clone());
+        let flag = Arc::clone(&has_moved);
+        let preferred = options.endpoints[0].clone();
         options.on_connection = Some(Arc::new(move |url, event| {
             flag.fetch_or(matches!(event, ConnectionEvent::Connected) && url != preferred, Relaxed);
         }));
@@ -48,7 +50,9 @@ pub async fn run(clients: &Clients, record: &Mutex<Record>, is_done: &AtomicBool
     let mut turns = (0..clients.count()).map(|at| Turn::new(clients, at)).collect::<Result<Vec<_>>>()?;
     let singles =
         Vec::from_iter(clients.options.endpoints.iter().map(|url| turns[0].client.for_endpoint(url)));
-    let (mut interval, mut calls) = (tokio::time::interval(INTERVAL), JoinSet::new());
+
+    let mut interval = tokio::time::interval(INTERVAL);
+    let mut calls = JoinSet::new();
     for step in (0..usize::MAX).take_while(|_| !is_done.load(Relaxed)) {
         interval.tick().await;
         let at = step % turns.len();
@@ -59,6 +63,7 @@ pub async fn run(clients: &Clients, record: &Mutex<Record>, is_done: &AtomicBool
             calls.spawn(send(client.clone().with_timeout(Some(TIMEOUT)), member, step));
         }
     }
+
     for (request, key, error) in calls.join_all().await {
         let mut record = record.lock();
         if request.is_ok && request.kind == "put" {
@@ -71,7 +76,8 @@ pub async fn run(clients: &Clients, record: &Mutex<Record>, is_done: &AtomicBool
 
 /// Returns the request, its key and its error.
 async fn send(client: Client, member: u64, step: usize) -> (Request, String, String) {
-    let (key, called) = (format!("{LEDGER}{member}/{}", step / 2), now_ms());
+    let key = format!("{LEDGER}{member}/{}", step / 2);
+    let called = now_ms();
     let (kind, error) = match step % 2 {
         0 => ("put", client.put(put(&key, "", 0)).await.err()),
         _ => ("range", client.range(client::range::key(key.clone())).await.err()),

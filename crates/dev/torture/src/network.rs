@@ -21,7 +21,8 @@ pub fn create(members: usize) -> Result<Vec<Host>> {
 }
 
 fn create_host(member: usize) -> Result<Host> {
-    let (name, address) = (format!("m{}", member + 1), address(member));
+    let name = format!("m{}", member + 1);
+    let address = address(member);
     // Without `gso_max_segs`, many TCP segments would pass the filters as one large packet, which no wire does.
     let script = format!(
         "ip netns add {name}
@@ -60,6 +61,7 @@ pub fn apply(faults: &[Fault]) -> Result {
     );
     // A packet that comes back from the shaper has met the faults on its way there.
     script += &format!("add rule ip torture links iifname \"{}\" accept\n", shaper::DEVICE);
+
     for fault in faults.iter().filter(|fault| fault.kind.is_link() || fault.kind == Kind::Vanish) {
         let sometimes = format!("numgen random mod 100 < {}", fault.percent());
         let action = match fault.kind {
@@ -68,6 +70,7 @@ pub fn apply(faults: &[Fault]) -> Result {
             Kind::LargeLoss => "meta length > 1400 drop".into(),
             _ => "drop".into(),
         };
+
         let own = address(fault.member).to_string();
         if fault.kind == Kind::Vanish {
             script += &format!("add rule ip torture clients ip saddr {own} drop\n");
@@ -81,5 +84,6 @@ pub fn apply(faults: &[Fault]) -> Result {
             }
         }
     }
+
     sandbox::output(process::command("nft").args(["-f", "-"]), &script).map(drop)
 }

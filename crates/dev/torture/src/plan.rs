@@ -157,6 +157,7 @@ pub fn end_ms(episode: &[Fault]) -> u64 {
 pub fn random(rng: &mut Rng, kinds: &[Kind], members: usize, seconds: u64) -> Vec<Episode> {
     let mut episodes = rare_episodes(rng, members);
     episodes.retain(|episode| episode.iter().all(|fault| kinds.contains(&fault.kind)));
+
     let mut total_ms: u64 = episodes.iter().map(|episode| end_ms(episode)).sum();
     while total_ms < seconds * 1000 {
         let is_long = rng.u8(..5) == 0 && members > 1;
@@ -171,6 +172,7 @@ pub fn random(rng: &mut Rng, kinds: &[Kind], members: usize, seconds: u64) -> Ve
             if is_long && kind == Kind::Blackout {
                 continue;
             }
+
             let targets = if is_long { first..first + members / 2 } else { 0..members };
             let member = if at == 0 { first } else { rng.usize(targets) };
             let peer = (kind.is_link() && !is_long && rng.bool())
@@ -186,9 +188,13 @@ pub fn random(rng: &mut Rng, kinds: &[Kind], members: usize, seconds: u64) -> Ve
                 during_ms: from..to,
             });
         }
+
         total_ms += end_ms(&episode);
-        episodes.extend((!episode.is_empty()).then_some(episode));
+        if !episode.is_empty() {
+            episodes.push(episode);
+        }
     }
+
     rng.shuffle(&mut episodes);
     episodes
 }
@@ -196,8 +202,10 @@ pub fn random(rng: &mut Rng, kinds: &[Kind], members: usize, seconds: u64) -> Ve
 /// Returns what chance seldom produces: a cut between the leader and one follower, and a kill of a member that has
 /// applied more than its WAL holds.
 fn rare_episodes(rng: &mut Rng, members: usize) -> Vec<Episode> {
-    let (follower, hung) = (rng.usize(1..members.max(2)), rng.usize(..2) % members);
-    let (cut_ms, kill_ms) = (rng.u64(3000..8000), rng.u64(1000..5000));
+    let follower = rng.usize(1..members.max(2));
+    let hung = rng.usize(..2) % members;
+    let cut_ms = rng.u64(3000..8000);
+    let kill_ms = rng.u64(1000..5000);
     // With an even variant, the WAL hangs at once.
     let mut fault = |kind, member, peer, during_ms| Fault {
         kind,

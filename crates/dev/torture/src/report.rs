@@ -34,6 +34,7 @@ pub fn write(record: &Record, options: &Options, args: &[String], out: &Path) ->
     std::fs::write(&timeline, page(record, options.members(), &replay))?;
     std::fs::write(out.join("records.jsonl"), records(record)?)?;
     println!("  {}\n  timeline: {}", summary(record), timeline.display());
+
     if !record.violations.is_empty() {
         let failure = format!("  {}\n  replay: {replay}\n", record.violations.join("\n  "));
         println!("{failure}  logs and data: {}", out.display());
@@ -106,11 +107,14 @@ fn chart(record: &Record, member: usize) -> String {
     let end_ms = record.requests.iter().map(|(request, _)| request.returned).max().unwrap_or(now_ms()) + 1;
     let x = |ms: u64| (LEFT + WIDTH * ms as f64 / end_ms as f64).round();
     let y = |ms: u64| (PLOT - DECADE * (ms.max(1) as f64).log10()).round();
+
     let mut svg = String::new();
     for period in record.periods.iter().filter(|period| period.members.contains(&number)) {
-        let (left, right) = (x(period.from), x(period.to));
+        let left = x(period.from);
+        let right = x(period.to);
         svg += &format!("<path class='healthy' d='M{left} 0H{right}V{PLOT}H{left}'/>");
     }
+
     for ms in [1, 10, 100, 1000] {
         svg += &format!("<path class='grid' d='M{LEFT} {0}h{WIDTH}'/><text y='{0}'>{ms} ms</text>", y(ms));
     }
@@ -121,6 +125,7 @@ fn chart(record: &Record, member: usize) -> String {
             ms / 1000
         );
     }
+
     let mut dots = String::new();
     for (request, error) in record.requests.iter().filter(|(request, _)| request.member == number) {
         let point = format!("M{} {}", x(request.called), y(request.returned - request.called));
@@ -132,16 +137,21 @@ fn chart(record: &Record, member: usize) -> String {
         }
     }
     svg += &format!("<path class='ok' d='{dots}'/>");
+
     for (at, _, text) in record.events.iter().filter(|event| event.1 == member) {
         svg += &shape("event", &format!("M{} {PLOT}l4 9h-8", x(*at)), &format!("{text} at {at} ms"));
     }
+
     // The right edge of the last bar or label in each row.
     let mut rows: Vec<f64> = Vec::new();
     for fault in record.faults.iter().filter(|fault| fault.affects(member)) {
-        let (left, right, name) = (x(fault.during_ms.start), x(fault.during_ms.end), fault.kind.name());
+        let left = x(fault.during_ms.start);
+        let right = x(fault.during_ms.end);
+        let name = fault.kind.name();
         let row = rows.iter().position(|edge| *edge < left).unwrap_or(rows.len());
         rows.resize(rows.len().max(row + 1), 0.0);
         rows[row] = right.max(left + 7.0 * name.len() as f64);
+
         let top = PLOT + ROW * (row + 1) as f64;
         svg += &shape(
             "fault",
@@ -150,7 +160,9 @@ fn chart(record: &Record, member: usize) -> String {
         );
         svg += &format!("<text x='{left}' y='{top}' dx='2' dy='11'>{name}</text>");
     }
-    let (width, height) = (WIDTH + 2.0 * LEFT, PLOT + ROW * (rows.len() + 2) as f64);
+
+    let width = WIDTH + 2.0 * LEFT;
+    let height = PLOT + ROW * (rows.len() + 2) as f64;
     format!("<h2>m{number}</h2><svg viewBox='0 -{ROW} {width} {height}'>{svg}</svg>")
 }
 

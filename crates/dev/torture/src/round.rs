@@ -139,16 +139,20 @@ impl<'a> Round<'a> {
     }
 
     fn episode(&mut self, mut faults: Episode) -> Result {
-        let (start, leader, count) = (now_ms(), self.members.leader, self.clients.count());
+        let start = now_ms();
+        let leader = self.members.leader;
+        let count = self.clients.count();
         let seconds = plan::end_ms(&faults).div_ceil(1000);
         for fault in &mut faults {
             fault.member = (leader + fault.member) % count;
             fault.peer = fault.peer.map(|peer| (leader + peer) % count);
             fault.during_ms = start + fault.during_ms.start..start + fault.during_ms.end;
         }
+
         let names: Vec<String> = faults.iter().map(ToString::to_string).collect();
         println!("{:5} s  m{} leads; for {seconds} s: {}", start / 1000, leader + 1, names.join(", "));
         self.record.lock().note(leader, "leads");
+
         let to = plan::end_ms(&faults);
         while now_ms() < to {
             self.members
@@ -156,12 +160,14 @@ impl<'a> Round<'a> {
             self.tick()?;
         }
         self.members.inject(Vec::new())?;
+
         let healthy = (0..count).filter(|at| !faults.iter().any(|fault| fault.affects(*at)));
         let members: Vec<u64> = healthy.map(|at| at as u64 + 1).collect();
         if members.len() > count / 2 {
             let from = faults.iter().map(|fault| fault.during_ms.start).max().unwrap_or(to);
             self.record.lock().periods.push(Period { from, to, members });
         }
+
         self.eventually("the cluster did not recover", Members::check_recovered)?;
         self.calm()?;
         self.members.end_episode()

@@ -29,7 +29,7 @@ pub static RANDOM: Command = Command {
 
 pub static TOUR: Command = Command {
     usage: "tour",
-    about: "Injects each kind of fault but vanish once",
+    about: "Injects each kind of fault once, except the kind `vanish`",
     flags: &[MINUTES, SEED, THREE_MEMBERS, LIVED, MEMBER_FLAGS, MIX, FS, FAULTS],
     run: Some(Mode { run: |flags| run(flags, Plan::Tour), print_names: print_faults }),
     ..Command::DEFAULTS

@@ -89,12 +89,14 @@ mod system {
             if poll.revents & libc::POLLIN == 0 {
                 return Ok(None);
             }
+
             let data = libc::seccomp_data { nr: 0, arch: 0, instruction_pointer: 0, args: [0; 6] };
             let mut call = libc::seccomp_notif { id: 0, pid: 0, flags: 0, data };
             // SAFETY: This request fills one `seccomp_notif`.
             if unsafe { libc::ioctl(poll.fd, libc::SECCOMP_IOCTL_NOTIF_RECV, &raw mut call) } < 0 {
                 return Ok(None);
             }
+
             let path = std::fs::read_link(format!("/proc/{}/fd/{}", call.pid, call.data.args[0]));
             let number = c_long::from(call.data.nr);
             Ok(Some(Syscall {

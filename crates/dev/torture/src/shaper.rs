@@ -77,7 +77,8 @@ impl Shaper {
     /// Routes the packets of these links through the device.
     fn divert(&self, links: &[[usize; 2]]) -> Result {
         let device = Arc::new(open_device().map_err(|error| format!("{TUN}: {error}"))?);
-        let (distance, fault) = (self.distance, Arc::clone(&self.fault));
+        let distance = self.distance;
+        let fault = Arc::clone(&self.fault);
         std::thread::spawn(move || forward(&device, distance, &fault));
         for name in ["all", DEVICE] {
             std::fs::write(format!("/proc/sys/net/ipv4/conf/{name}/rp_filter"), "0")?;
@@ -93,10 +94,13 @@ impl Shaper {
 }
 
 fn forward(device: &Arc<File>, distance: Duration, fault: &Mutex<Fault>) {
-    let (mut queues, mut buffer) = (HashMap::new(), [0; MTU_BYTES]);
+    let mut queues = HashMap::new();
+    let mut buffer = [0; MTU_BYTES];
     while let Ok(bytes) = device.as_ref().read(&mut buffer) {
-        let (ip_version, source_host, target_host, now) =
-            (buffer[0] >> 4, buffer[15], buffer[19], Instant::now());
+        let ip_version = buffer[0] >> 4;
+        let source_host = buffer[15];
+        let target_host = buffer[19];
+        let now = Instant::now();
         if ip_version != 4 {
             continue;
         }

@@ -167,7 +167,8 @@ impl Chain {
 
     /// Kills a member, and copies its files.
     pub fn copy_disk(&mut self, at: usize, name: &str) -> Result {
-        let (image, member) = (self.image(at, name), &mut self.cluster.members[at]);
+        let image = self.image(at, name);
+        let member = &mut self.cluster.members[at];
         member.kill();
         sandbox::run(&format!("rm -rf {image}"))?;
         sandbox::run(&format!("cp -a --sparse=always {} {image}", member.data_dir.display()))?;
@@ -229,10 +230,13 @@ impl Chain {
         for at in 0..self.machines.len() {
             let key = format!("{PREFIX}{}", self.rng.u64(..));
             if self.cluster.members[at].is_running() && self.ctl(at, &format!("put {key} 1")).is_ok() {
-                self.machines[at].iter().for_each(|history| self.histories[*history].push(key.clone()));
+                if let Some(history) = self.machines[at] {
+                    self.histories[history].push(key.clone());
+                }
                 written.push((at, key));
             }
         }
+
         let is_healthy = |at: usize| cluster::http::is_healthy_at(self.cluster.members[at].metrics_address());
         for (at, key) in &written {
             let list = self.ctl(*at, "member list").unwrap_or_default();

@@ -80,6 +80,7 @@ fn restore(chain: &mut Chain, hosts: &[usize]) -> Result<bool> {
     let tool = tool.map_or(chain.site.etcd.with_file_name("etcdutl"), |release| {
         if release.etcdutl.exists() { release.etcdutl } else { release.etcdctl }
     });
+
     let history = chain.begin_history(&["/careless/saved"]);
     for &at in hosts {
         chain.cluster.members[at].erase()?;
@@ -92,9 +93,11 @@ fn restore(chain: &mut Chain, hosts: &[usize]) -> Result<bool> {
         let image = chain.image(at, &format!("restore{history}"));
         command.arg(format!("--data-dir={image}")).arg(format!("--wal-dir={image}/member/wal"));
         sandbox::output(&mut command, "")?;
+
         chain.put_back(at, &format!("restore{history}"))?;
         chain.machines[at] = Some(history);
     }
+
     chain.start_members(hosts)?;
     Ok(!hosts.is_empty())
 }
@@ -137,7 +140,8 @@ fn replace(chain: &mut Chain, at: usize) -> Result<bool> {
     {
         return Ok(false);
     }
-    let (name, url) = (chain.cluster.members[at].name.clone(), chain.cluster.members[at].peer_url());
+    let name = chain.cluster.members[at].name.clone();
+    let url = chain.cluster.members[at].peer_url();
     chain.cluster.members[at].erase()?;
     let list = chain.until(helper, "member list")?;
     if let Some((id, _)) = list.lines().find(|line| line.contains(&url)).and_then(|line| line.split_once(','))

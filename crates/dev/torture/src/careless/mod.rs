@@ -52,6 +52,7 @@ impl Settings {
     fn new(flags: &Flags) -> Result<Settings> {
         let chains = options::count(flags, "chains")?.try_into()?;
         let jobs = options::count(flags, "jobs")?;
+
         // The last name may be that of a disaster.
         let names = flags.list("mistakes");
         let disaster =
@@ -76,28 +77,43 @@ fn run(flags: &Flags) -> Result<bool> {
     if sandbox::is_inside() {
         return run_chain(options, settings);
     }
+
     sandbox::check_requirements()?;
     options.report_omitted_traits();
     for missing in (4..=7).filter_map(|minor| Release::Go(minor).find().err()) {
         println!("not tested: restores and switches with a release that is missing: {missing}");
     }
-    let (next, failed) = (AtomicU64::new(0), Mutex::new(Vec::new()));
-    let work = || {
-        for number in std::iter::repeat_with(|| next.fetch_add(1, Relaxed))
-            .take_while(|number| *number < settings.chains)
-        {
-            let seed = options.seed.wrapping_add(number);
-            let status = sandbox::command().and_then(|mut command| {
-                command.args(std::env::args_os().skip(1)).arg(format!("--seed={seed}"));
-                Ok(command.arg(format!("--lived={}", options.lived_for(seed))).status()?)
-            });
-            failed.lock().extend((!status.is_ok_and(|status| status.success())).then_some(seed));
+
+    let next = AtomicU64::new(0);
+    let failed = Mutex::new(Vec::new());
+    let work = || loop {
+        let number = next.fetch_add(1, Relaxed);
+        if number >= settings.chains {
+            break;
+        }
+        let seed = options.seed.wrapping_add(number);
+        if !run_in_sandbox(options, seed).unwrap_or(false) {
+            failed.lock().push(seed);
         }
     };
-    std::thread::scope(|scope| (0..settings.jobs).for_each(|_| drop(scope.spawn(work))));
+    std::thread::scope(|scope| {
+        for _ in 0..settings.jobs {
+            scope.spawn(work);
+        }
+    });
+
     let failed = failed.into_inner();
     println!("chains passed: {}; seeds that failed: {failed:?}", settings.chains - failed.len() as u64);
     Ok(failed.is_empty())
+}
+
+/// Starts this program again in a sandbox, for the chain of `seed`. Returns whether the chain has passed.
+fn run_in_sandbox(options: &Options, seed: u64) -> Result<bool> {
+    let mut command = sandbox::command()?;
+    // The last value of a repeated flag counts.
+    command.args(std::env::args_os().skip(1)).arg(format!("--seed={seed}"));
+    command.arg(format!("--lived={}", options.lived_for(seed)));
+    Ok(command.status()?.success())
 }
 
 fn run_chain(options: &Options, settings: &Settings) -> Result<bool> {
@@ -105,6 +121,7 @@ fn run_chain(options: &Options, settings: &Settings) -> Result<bool> {
     let mut chain = Chain::start(options)?;
     let mut story = Vec::new();
     let outcome = play(&mut chain, settings, &mut story);
+
     let verdict = match &outcome {
         Ok(true) => "passed".into(),
         Ok(false) => "passed; no quorum was left intact".into(),

@@ -88,7 +88,8 @@ pub fn damaged_last_member(shell: &Shell<'_>) -> Result {
 fn grow(shell: &Shell<'_>) -> Result {
     restart(shell, 0..1)?;
     for at in 1..3 {
-        let (name, url) = (format!("m{}", at + 1), shell.kubernetes.cluster.lock().members[at].peer_url());
+        let name = format!("m{}", at + 1);
+        let url = shell.kubernetes.cluster.lock().members[at].peer_url();
         shell.kubernetes.cluster.lock().members[at].erase()?;
         let added = shell.until(&format!("etcdctl member add {name} --learner --peer-urls={url}"))?;
         let initial = added

@@ -53,7 +53,8 @@ impl Kubernetes {
     }
 
     pub fn restart_control_plane(&self) -> Result {
-        let (mut running, shell) = (self.control_plane.lock(), self.shell("control-plane"));
+        let mut running = self.control_plane.lock();
+        let shell = self.shell("control-plane");
         running.clear();
         for (name, condition) in [
             ("apiserver", "kubectl get --raw /readyz"),

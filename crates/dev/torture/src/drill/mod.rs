@@ -48,25 +48,22 @@ fn run(flags: &Flags) -> Result<bool> {
     let acts: Vec<Vec<&Incident>> =
         names.iter().map(|act| act.split('+').map(incidents::find).collect()).collect::<Result<_>>()?;
     let options = &Options::new(flags, Vec::new(), REQUIREMENTS)?;
+
     if !sandbox::is_inside() {
-        sandbox::check_requirements()?;
-        for program in ["kube-apiserver", "kube-controller-manager", "kubectl"] {
-            sandbox::require(program, "kubernetes of conda-forge")?;
-        }
-        options.report_omitted_traits();
-        println!("seed {}: {}", options.seed, options.lived());
-        let mut command = sandbox::command()?;
-        command.args(std::env::args_os().skip(1)).arg(format!("--seed={}", options.seed));
-        command.arg(format!("--lived={}", options.lived()));
-        return sandbox::passes(&mut command);
+        return run_in_sandbox(options);
     }
-    let (kubernetes, mut failed) = (Kubernetes::start(options)?, Vec::new());
+
+    let kubernetes = Kubernetes::start(options)?;
+    let mut failed = Vec::new();
     for (number, (name, act)) in names.iter().zip(acts).enumerate() {
         let problems = stage(&kubernetes, &act, number);
         println!("{name}: {}", if problems.is_empty() { "passed".into() } else { problems.join("\n  ") });
-        failed.extend((!problems.is_empty()).then_some(name));
+        if !problems.is_empty() {
+            failed.push(name);
+        }
     }
     kubernetes.verify_backup()?;
+
     println!(
         "passed: {} of {}; logs and transcripts: {}",
         names.len() - failed.len(),
@@ -76,7 +73,23 @@ fn run(flags: &Flags) -> Result<bool> {
     Ok(failed.is_empty())
 }
 
-/// Returns what went wrong for the operator, or for those who had nothing to do with the incidents.
+/// Starts this program again in a sandbox, with the same arguments and with the seed and the traits of this process.
+fn run_in_sandbox(options: &Options) -> Result<bool> {
+    sandbox::check_requirements()?;
+    for program in ["kube-apiserver", "kube-controller-manager", "kubectl"] {
+        sandbox::require(program, "kubernetes of conda-forge")?;
+    }
+
+    options.report_omitted_traits();
+    println!("seed {}: {}", options.seed, options.lived());
+
+    let mut command = sandbox::command()?;
+    command.args(std::env::args_os().skip(1)).arg(format!("--seed={}", options.seed));
+    command.arg(format!("--lived={}", options.lived()));
+    sandbox::passes(&mut command)
+}
+
+/// Returns what went wrong for the operator, or for the clients that have nothing to do with the incidents.
 fn stage(kubernetes: &Kubernetes, act: &[&Incident], number: usize) -> Vec<String> {
     let is_done = AtomicBool::new(act.iter().any(|incident| incident.is_outage));
     let mut results = std::thread::scope(|scope| {
@@ -91,6 +104,7 @@ fn stage(kubernetes: &Kubernetes, act: &[&Incident], number: usize) -> Vec<Strin
             results.into_iter().map(|result| result.unwrap_or(Err("a thread has panicked".into()))),
         )
     });
+
     results.push(kubernetes.check());
     results.push(kubernetes.check_exits(act.iter().any(|incident| incident.is_outage)));
     results.into_iter().filter_map(Result::err).map(|error| error.to_string()).collect()

@@ -26,7 +26,8 @@ impl Cache {
         let mut bytes = vec![0; length];
         self.image.read_exact_at(&mut bytes, offset)?;
         for (at, data) in &self.writes {
-            let (from, to) = (offset.max(*at), (offset + length as u64).min(at + data.len() as u64));
+            let from = offset.max(*at);
+            let to = (offset + length as u64).min(at + data.len() as u64);
             if from < to {
                 let overlap = |base: u64| (from - base) as usize..(to - base) as usize;
                 bytes[overlap(offset)].copy_from_slice(&data[overlap(*at)]);

@@ -66,7 +66,8 @@ impl Drive {
     }
 
     fn mount(image: String, dir: String) -> Result<Drive> {
-        let (fuse, file) = (open("/dev/fuse")?, format!("{image}.fuse"));
+        let fuse = open("/dev/fuse")?;
+        let file = format!("{image}.fuse");
         File::create(&file)?;
         let options = "fd=0,rootmode=100600,user_id=0,group_id=0";
         let args = ["--internal-only", "--no-canonicalize", "-t", "fuse", "-o", options, "drive", &file];

@@ -160,7 +160,8 @@ pub fn find(name: &str) -> Option<Cell> {
 
 /// Returns up to `count` different cells. Each fault, strength and target occurs once before any occurs twice.
 pub fn sample(seed: u64, count: usize) -> Vec<Cell> {
-    let (mut rng, mut cells) = (Rng::with_seed(seed), cells());
+    let mut rng = Rng::with_seed(seed);
+    let mut cells = cells();
     let mut groups = Vec::from_iter(cells.chunks_mut(Situation::ALL.len()));
     groups.iter_mut().for_each(|group| rng.shuffle(group));
     rng.shuffle(&mut groups);

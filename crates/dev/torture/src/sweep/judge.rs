@@ -132,7 +132,8 @@ fn margin(key: &Key, figures: &Figures, cell: Cell) -> u64 {
     // Raft's random timeout is at most twice the election timeout. It excuses nothing if no election was needed.
     let election_ms = 2 * cell.election_timeout_ms();
     let has_election = figures.values.keys().any(|key| key.measure == Measure::Elections);
-    let (base, noise_ms) = (figures.get(key), if has_election { election_ms } else { NOISE_MS });
+    let base = figures.get(key);
+    let noise_ms = if has_election { election_ms } else { NOISE_MS };
     match key.measure {
         // A client sends one request per second.
         Measure::Failed => 1 + noise_ms / 1000 + base / 4,

@@ -27,6 +27,7 @@ pub fn draw(verdicts: &BTreeMap<Cell, Verdict>) -> String {
     let situations = Vec::from_iter(Situation::ALL.iter().map(|situation| situation.name()));
     let mut text =
         format!("| fault | {} |\n|---|{}\n", situations.join(" | "), "---|".repeat(situations.len()));
+
     for (impairment, target) in
         BTreeSet::from_iter(verdicts.keys().map(|cell| (cell.impairment, cell.target)))
     {
@@ -43,6 +44,7 @@ pub fn draw(verdicts: &BTreeMap<Cell, Verdict>) -> String {
         }
         text += "\n";
     }
+
     text += "\nEach position is a strength, from harmless to total.\n";
     for (at, (symbol, name)) in LEGEND.iter().enumerate() {
         let count = verdicts.values().filter(|verdict| **verdict as usize == at).count();
@@ -73,7 +75,8 @@ pub fn all_figures(outcome: &Outcome) -> String {
 fn table<'a>(outcome: &Outcome, keys: impl Iterator<Item = &'a Key>) -> String {
     let mut text =
         String::from("| figure | tested | reference | errors of the tested server |\n|---|--:|--:|---|\n");
-    let (runs, mut subjects) = (&outcome.runs, BTreeSet::new());
+    let runs = &outcome.runs;
+    let mut subjects = BTreeSet::new();
     for key in keys {
         let (tested, reference): (Vec<_>, Vec<_>) = runs
             .iter()

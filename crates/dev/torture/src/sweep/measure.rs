@@ -106,6 +106,7 @@ impl Figures {
         if sources.is_empty() {
             return Err("the clients recorded nothing".into());
         }
+
         let mut figures = Figures::default();
         for ((client, kind, _), events) in &sources {
             // A linearizable read shows that the only endpoint has a leader, and all events.
@@ -117,11 +118,9 @@ impl Figures {
                 let worst = figures.values.entry(Key { subject: subject.clone(), measure }).or_default();
                 *worst = value.max(*worst);
             }
-            figures
-                .errors
-                .entry(subject)
-                .or_default()
-                .extend(events.iter().filter_map(|event| event.error.clone()));
+
+            let errors = events.iter().filter_map(|event| event.error.clone());
+            figures.errors.entry(subject).or_default().extend(errors);
         }
         Ok(figures)
     }
@@ -143,7 +142,8 @@ fn measure(kind: &str, events: &[Event], reads: &[Event], cell: Cell) -> Vec<(Me
     // The clients run until their last request ends, which differs between the servers.
     let mut ends = failures.iter().filter(|event| event.at_ms <= end_ms);
     let ended = |has_ended: bool| (Measure::Ended, u64::from(has_ended));
-    let signs = events.iter().chain(reads.iter().filter(|read| read.error.is_none()));
+    let signs_of_life = events.iter().chain(reads.iter().filter(|read| read.error.is_none()));
+
     match kind {
         "write" | "read" | "load-write" => {
             let rate = if kind == "load-write" { LOAD_PER_SECOND } else { 1 };
@@ -152,10 +152,9 @@ fn measure(kind: &str, events: &[Event], reads: &[Event], cell: Cell) -> Vec<(Me
             let mean_ms = total_ms / (rate * end_ms / 1000);
             let mut figures =
                 vec![(Measure::Failed, failed.div_ceil(rate)), (Measure::MeanWait, mean_ms), outage_from(0)];
-            let (before, after) = (
-                median_ms(&successes, 0..cell.fault_ms().start),
-                median_ms(&successes, end_ms - 2000..end_ms),
-            );
+
+            let before = median_ms(&successes, 0..cell.fault_ms().start);
+            let after = median_ms(&successes, end_ms - 2000..end_ms);
             if let ("load-write", Some(before)) = (kind, before) {
                 figures.push((Measure::Slowdown, after.unwrap_or(REQUEST_TIMEOUT_MS).saturating_sub(before)));
             }
@@ -168,7 +167,7 @@ fn measure(kind: &str, events: &[Event], reads: &[Event], cell: Cell) -> Vec<(Me
         "leader-watch" => vec![
             ended(ends.any(|event| event.error.as_deref() != Some(NO_LEADER))),
             outage_from(0),
-            (Measure::Silence, longest_gap_ms(signs, busy_from_ms..end_ms)),
+            (Measure::Silence, longest_gap_ms(signs_of_life, busy_from_ms..end_ms)),
         ],
         "renewed-lease" | "exit" => vec![ended(ends.next().is_some())],
         "renewed-leases" => vec![(Measure::Lost, ends.count() as u64)],

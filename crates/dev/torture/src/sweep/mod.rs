@@ -74,6 +74,7 @@ impl Settings {
                 cells.push(cell);
             }
         }
+
         // Long cells go first, so that the sweep does not wait for one at its end.
         cells.sort_by_key(|cell| std::cmp::Reverse(cell.duration_ms()));
         Ok(Settings {
@@ -103,11 +104,11 @@ struct Sweep<'a> {
     reference: &'a Program,
     client: PathBuf,
     out: PathBuf,
-    /// The past of a cluster takes the most CPU time, so only one cell plays it at a time.
+    /// Giving a cluster its history takes the most CPU time, so only one cell does that at a time.
     start_lock: Mutex<()>,
 }
 
-/// Prints the map, and returns whether it has no fault. Fails if it has none, but a cell could not run.
+/// Prints the map, and returns whether all cells pass. Fails if no cell has failed, but one could not run.
 fn run(flags: &Flags) -> Result<bool> {
     let other = match flags.text("other") {
         "" => &Reference::from_env().ok_or("the sweep needs Go etcd; name it with --other or ETCD_GO")?.etcd,
@@ -116,17 +117,23 @@ fn run(flags: &Flags) -> Result<bool> {
     let options = &Options::new(flags, vec![options::identify(other, "other")?], REQUIREMENTS)?;
     let settings = &Settings::new(flags, options.seed)?;
     let reference = &options.programs[1];
+
     if sandbox::is_inside() {
         return trial::run(options, settings.cells[0], reference).map(|()| true);
     }
+
     sandbox::check_requirements()?;
-    let (client, out) = (build_client()?, options.create_out_dir()?);
+    let client = build_client()?;
+    let out = options.create_out_dir()?;
     eprintln!("seed {}; results are in {}", options.seed, out.display());
     options.report_omitted_traits();
+
     let sweep = Sweep { options, settings, reference, client, out, start_lock: Mutex::new(()) };
     let (verdicts, faults) = sweep.run_cells()?;
+
     print!("{}", map::draw(&verdicts));
     eprintln!("\ndetails: {}", sweep.out.join("report.md").display());
+
     let not_run = verdicts.iter().filter(|(_, verdict)| **verdict == Verdict::NotRun);
     let not_run = Vec::from_iter(not_run.map(|(cell, _)| cell.to_string()));
     let cluster = match &options.lived {
@@ -138,6 +145,7 @@ fn run(flags: &Flags) -> Result<bool> {
             eprintln!("{label}; repeat them with sweep {cluster} --cell={}", names.join(","));
         }
     }
+
     if faults.is_empty() && !not_run.is_empty() {
         return Err("some cells could not run".into());
     }
@@ -160,7 +168,8 @@ impl Sweep<'_> {
     /// Runs all cells, and also returns the names of those that fail. The report is written after each, so that an
     /// interrupted sweep leaves its results.
     fn run_cells(&self) -> Result<(BTreeMap<Cell, Verdict>, Vec<String>)> {
-        let (cells, next) = (&self.settings.cells, &AtomicUsize::new(0));
+        let cells = &self.settings.cells;
+        let next = &AtomicUsize::new(0);
         std::thread::scope(|scope| {
             let (sender, results) = channel();
             for sender in std::iter::repeat_n(sender, self.settings.jobs.min(cells.len())) {
@@ -169,10 +178,16 @@ impl Sweep<'_> {
                     queue.map(|cell| self.run_cell(*cell)).all(|result| sender.send(result).is_ok())
                 });
             }
-            let (mut verdicts, mut faults, mut details) = (BTreeMap::new(), Vec::new(), String::new());
+
+            let mut verdicts = BTreeMap::new();
+            let mut faults = Vec::new();
+            let mut details = String::new();
             for (outcome, verdict) in results {
                 verdicts.insert(outcome.cell, verdict);
-                faults.extend(outcome.fails(verdict).then(|| outcome.cell.to_string()));
+                if outcome.fails(verdict) {
+                    faults.push(outcome.cell.to_string());
+                }
+
                 let Outcome { cell, lived, .. } = &outcome;
                 let kernel = if cell.has_old_kernel() { "; old kernel" } else { "" };
                 eprintln!(
@@ -181,6 +196,7 @@ impl Sweep<'_> {
                     cells.len(),
                     map::name(verdict)
                 );
+
                 let dir = self.out.join(outcome.cell.to_string());
                 std::fs::write(dir.join("figures.md"), map::all_figures(&outcome))?;
                 if verdict != Verdict::Equal || outcome.fails(verdict) || !outcome.errors.is_empty() {
@@ -188,22 +204,23 @@ impl Sweep<'_> {
                 } else if !self.settings.keeps_all_logs {
                     std::fs::remove_dir_all(dir.join("1"))?;
                 }
-                std::fs::write(
-                    self.out.join("report.md"),
-                    format!(
-                        "{}{}\nCells that fail: {faults:?}\n{details}",
-                        self.heading(),
-                        map::draw(&verdicts)
-                    ),
-                )?;
+
+                let report = format!(
+                    "{}{}\nCells that fail: {faults:?}\n{details}",
+                    self.heading(),
+                    map::draw(&verdicts)
+                );
+                std::fs::write(self.out.join("report.md"), report)?;
             }
             Ok((verdicts, faults))
         })
     }
 
     fn heading(&self) -> String {
-        let (tested, reference) = (self.options.programs[0].path.display(), self.reference.path.display());
-        let (count, seed) = (self.settings.cells.len(), self.options.seed);
+        let tested = self.options.programs[0].path.display();
+        let reference = self.reference.path.display();
+        let count = self.settings.cells.len();
+        let seed = self.options.seed;
         format!("# Sweep of {count} cells, seed {seed}\n\nTested: {tested}. Reference: {reference}.\n\n")
     }
 
@@ -218,6 +235,7 @@ impl Sweep<'_> {
                     outcome.errors.push(error.to_string());
                 }
             }
+
             if let Some(verdict) = outcome.verdict(self.settings.runs_max) {
                 return (outcome, verdict);
             }
@@ -240,7 +258,9 @@ impl Sweep<'_> {
             let _ = child.stdout.take().map(|output| BufReader::new(output).read_line(&mut String::new()));
         }
         // The end of its input lets a trial go on.
-        trials.iter_mut().filter_map(|(child, _)| child.as_mut().ok()).for_each(|child| child.stdin = None);
+        for child in trials.iter_mut().filter_map(|(child, _)| child.as_mut().ok()) {
+            child.stdin = None;
+        }
         drop(starting);
 
         trials.rotate_right(turn);

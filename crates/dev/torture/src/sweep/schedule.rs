@@ -146,6 +146,7 @@ impl Cell {
         } else {
             (burst_ms + BURST_GAP_MS).next_multiple_of(1000)
         };
+
         let mut actions = Vec::new();
         for (burst, at) in (start..end).step_by(period_ms as usize).enumerate() {
             let role = match self.target {
@@ -155,6 +156,7 @@ impl Cell {
             };
             actions.extend([(at, Action::Impair(role)), (at + burst_ms, Action::Heal)]);
         }
+
         let during_fault = start + (burst_ms / 2).min(3000);
         match self.situation {
             Situation::Down | Situation::TunedDown => actions.push((0, Action::Kill(THIRD))),
@@ -175,6 +177,7 @@ impl Cell {
             }
             _ => {}
         }
+
         actions.sort_by_key(|(at, _)| *at);
         actions
     }

@@ -36,16 +36,22 @@ pub fn run(options: &Options, cell: Cell, reference: &Program) -> Result {
     if cell.has_old_kernel() {
         crate::seccomp::hide_minimum_rto()?;
     }
+
     let mut trial = Trial::new(options, cell, reference)?;
-    // The trials of both servers begin together, although one past takes longer.
+    // The trials of both servers begin together, although one may take longer to give its cluster a history.
     println!("the past is over");
     std::io::stdin().read_line(&mut String::new())?;
 
-    (0..MEMBERS).try_for_each(|at| trial.start(at))?;
+    for at in 0..MEMBERS {
+        trial.start(at)?;
+    }
+
     let client_error = || format!("the clients failed: {}", cluster::log_tail(&options.out.join(CLIENT_LOG)));
-    let (mut clients, mut line) = (trial.spawn_clients()?, String::new());
+    let mut clients = trial.spawn_clients()?;
+    let mut line = String::new();
     BufReader::new(clients.stdout.take().ok_or("the clients have no output")?).read_line(&mut line)?;
     trial.leader = line.trim().parse().map_err(|_| client_error())?;
+
     trial.follow_schedule()?;
     if !clients.wait()?.success() {
         return Err(client_error().into());
@@ -98,6 +104,7 @@ impl<'a> Trial<'a> {
         if let Some(files) = self.machines.cluster.client_files() {
             command.arg("-ca").arg(files.ca).arg("-cert").arg(files.cert).arg("-key").arg(files.key);
         }
+
         let learner_url =
             format!("{}://{}:2380", self.machines.cluster.members[0].peer_scheme, network::address(MEMBERS));
         command
@@ -122,10 +129,12 @@ impl<'a> Trial<'a> {
     }
 
     fn follow_schedule(&mut self) -> Result {
-        let (start, mut log) = (Instant::now(), File::create(self.options.out.join("faults.log"))?);
+        let start = Instant::now();
+        let mut log = File::create(self.options.out.join("faults.log"))?;
         let [leader, follower, third] =
             [0, 1, 2].map(|role| &self.machines.cluster.members[self.index(role)].name);
         writeln!(log, "roles: 0 (leader) is {leader}, 1 (follower) is {follower}, 2 (third) is {third}")?;
+
         let go_leads = self.cell.situation == Situation::GoLeads || !self.options.programs[0].is_balsa();
         for (at_ms, action) in self.cell.schedule(go_leads) {
             std::thread::sleep(Duration::from_millis(at_ms).saturating_sub(start.elapsed()));
@@ -174,6 +183,7 @@ impl<'a> Trial<'a> {
                 disk.apply(kinds.map(|kind| fault(kind, at, None)).collect())
             })
         };
+
         match self.cell.impairment {
             Impairment::Sync => on_disks([Kind::SlowWal, Kind::SlowDb]),
             Impairment::Stall => on_disks([Kind::HungWal, Kind::HungDb]),
@@ -187,14 +197,17 @@ impl<'a> Trial<'a> {
                 self.machines.shaper.impair(Shape::Bandwidth { kbit_per_second: strength }, links)
             }
             Impairment::Pause => {
-                (0..MEMBERS).for_each(|at| self.set_paused(at, members.contains(&at)));
+                for at in 0..MEMBERS {
+                    self.set_paused(at, members.contains(&at));
+                }
                 Ok(())
             }
         }
     }
 
     fn set_paused(&mut self, at: usize, is_paused: bool) {
-        if std::mem::replace(&mut self.is_paused[at], is_paused) != is_paused {
+        if self.is_paused[at] != is_paused {
+            self.is_paused[at] = is_paused;
             self.machines.cluster.members[at].signal(if is_paused { "STOP" } else { "CONT" });
         }
     }
@@ -202,20 +215,19 @@ impl<'a> Trial<'a> {
     /// Adds an event for each member that has ended by itself, and for all else that the fault has left behind.
     fn record_aftermath(&mut self) -> Result {
         let mut events = File::options().append(true).open(self.options.out.join(EVENTS_FILE))?;
+
         let stopped = self.cell.stopped_role().map(|role| self.index(role));
         let running = Vec::from_iter((0..MEMBERS).filter(|at| Some(*at) != stopped));
         let members = Vec::from_iter(running.iter().map(|at| &self.machines.cluster.members[*at]));
         for event in super::aftermath::check(&self.machines.cluster, &members)? {
             writeln!(events, "{event}")?;
         }
+
         for at in running {
             if let Some(status) = self.machines.cluster.members[at].take_exit() {
                 let error = format!("{} ended with {status}", self.machines.cluster.members[at].name);
-                writeln!(
-                    events,
-                    "{}",
-                    serde_json::json!({"client": "cluster", "kind": "exit", "error": error})
-                )?;
+                let event = serde_json::json!({"client": "cluster", "kind": "exit", "error": error});
+                writeln!(events, "{event}")?;
             }
         }
         Ok(())

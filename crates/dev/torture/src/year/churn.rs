@@ -92,8 +92,10 @@ impl Churn {
     async fn receive(&mut self, day: u64, patience: Duration) -> Result {
         let response = tokio::time::timeout(patience, self.watcher.next()).await??;
         for event in response.filter(|response| !response.canceled).ok_or("the watch has ended")?.events {
-            let (is_delete, kv) = (event.r#type() == EventType::Delete, event.kv.unwrap_or_default());
-            let (key, value) = (String::from_utf8(kv.key.into())?, String::from_utf8(kv.value.into())?);
+            let is_delete = event.r#type() == EventType::Delete;
+            let kv = event.kv.unwrap_or_default();
+            let key = String::from_utf8(kv.key.into())?;
+            let value = String::from_utf8(kv.value.into())?;
             if is_delete {
                 if self.leased.remove(&key).is_none_or(|(first_day, _)| day < first_day) {
                     return Err(format!("the lease of {key} has ended too early").into());

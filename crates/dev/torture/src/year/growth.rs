@@ -47,6 +47,7 @@ impl Growth {
             memory_kilobytes += field("RssAnon:")?;
             add(name, THREADS, field("Threads:")?);
             add(name, DESCRIPTORS, std::fs::read_dir(format!("/proc/{}/fd", member.id()))?.count() as u64);
+
             let metrics = client.http_get("/metrics").await?;
             if !metrics.status().is_success() {
                 return Err(format!("the metrics of {name} have the status {}", metrics.status()).into());
@@ -55,6 +56,7 @@ impl Growth {
             add(name, DATABASE, client.status(StatusRequest {}).await?.db_size.unsigned_abs());
         }
         add("all members", MEMORY, memory_kilobytes);
+
         for owner in NAMES.into_iter().chain(["backup"]) {
             let lengths = file_lengths(&Path::new(DIR).join(owner));
             if lengths.is_empty() {

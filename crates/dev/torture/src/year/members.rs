@@ -40,9 +40,11 @@ impl Members {
         members.site.shell(&format!(
             "mkdir backup && etcdutl init pki m1=127.0.0.1 m2=127.0.0.2 m3=127.0.0.3 --backup-url=file://{DIR}/backup"
         ))?;
+
         members.with_spare(|| {
             members.site.shell(&format!("etcdctl --endpoints={SPARE_URL} snapshot save empty.db"))
         })?;
+
         for name in NAMES {
             members.site.shell(&format!(
                 "sed 's,/etc/etcd,pki/{name},; s,/var/lib/etcd/,,' pki/{name}/etcd.conf.yml > {name}.yml"
@@ -54,6 +56,7 @@ impl Members {
             advance_log(&Path::new(DIR).join(name).join("member"), start)?;
             members.processes.push(members.spawn(name, &[format!("--config-file={name}.yml")])?);
         }
+
         members
             .site
             .shell(". pki/admin/env && etcdctl endpoint health --command-timeout=60s --dial-timeout=60s")?;
@@ -102,7 +105,9 @@ impl Members {
         let file = |name: &str| format!("{DIR}/pki/admin/{name}");
         let connect = |number: usize| {
             let mut options = client::Options::new([format!("https://127.0.0.{number}:2379")]);
-            let (ca_file, cert_file, key_file) = (file("ca.pem"), file("root.pem"), file("root.key"));
+            let ca_file = file("ca.pem");
+            let cert_file = file("root.pem");
+            let key_file = file("root.key");
             options.tls = Some(ClientFiles { ca_file, cert_file, key_file, ..ClientFiles::default() });
             Ok(Client::connect_lazily(options)?.with_timeout(Some(super::PATIENCE)))
         };
@@ -112,8 +117,10 @@ impl Members {
 
 /// Makes the restored files in `member` look as if they were at a late index and term.
 fn advance_log(member: &Path, start: &Start) -> Result {
-    let (wal_dir, snap_dir) = (member.join("wal"), member.join("snap"));
-    let (index, term) = (Index(start.index), Term(start.term));
+    let wal_dir = member.join("wal");
+    let snap_dir = member.join("snap");
+    let index = Index(start.index);
+    let term = Term(start.term);
     let record = wal::snapshot_records(&OsDisk, &wal_dir)?.pop().ok_or("the restored log has no snapshot")?;
     let restored = wal::snap::find(&OsDisk, &snap_dir, &record).ok_or("the restored snapshot is missing")?;
     let snapshot = Snapshot { index, term, ..restored };

@@ -52,7 +52,8 @@ fn run(flags: &Flags) -> Result<bool> {
         return Ok(outcome.is_ok());
     }
     sandbox::check_requirements()?;
-    let (out, mut command) = (options.create_out_dir()?, sandbox::command()?);
+    let out = options.create_out_dir()?;
+    let mut command = sandbox::command()?;
     clock::preload(&mut command, &out.join("clock"))?;
     sandbox::passes(command.args(["year", "--etcd"]).arg(&options.programs[0].path).arg("--out").arg(out))
 }
