@@ -6,6 +6,15 @@ use std::time::Duration;
 
 use cluster::{Cluster, Setup};
 
+use crate::{Subcommand, Task};
+
+pub static COMMAND: Subcommand = Subcommand {
+    usage: "cluster [members]",
+    about: "Starts a local cluster, by default of three members, with a prompt for faults",
+    run: Some(Task::Own(|_, args| run(args))),
+    ..Subcommand::DEFAULTS
+};
+
 const HELP: &str = "\
 commands (members are 1, 2, 3):
   status               endpoint status of all members
@@ -15,29 +24,21 @@ commands (members are 1, 2, 3):
   delay A B MS         delay traffic from A to B    heal       remove all blocks and delays
   help, quit           (Ctrl-C also stops all members)";
 
-type Error = Box<dyn std::error::Error>;
-
 /// Builds the server and etcdctl, starts the members, and executes commands from standard input.
-pub fn run(mut args: impl Iterator<Item = String>) -> Result<(), Error> {
-    let count = match args.next() {
-        None => 3,
-        Some(count) => count.parse().map_err(|_| format!("invalid number of members: {count}"))?,
+fn run(args: &[String]) -> crate::Result<()> {
+    let count = match args {
+        [] => 3,
+        [count] => count.parse().map_err(|_| format!("invalid number of members: {count}"))?,
+        _ => return Err("the only argument is the number of members".into()),
     };
+
     let programs = crate::torture::build()?;
+    let etcdctl = programs.join("etcdctl");
     let dir = std::env::temp_dir().join(format!("balsa-cluster-{}", std::process::id()));
     let mut cluster =
         Cluster::start(Setup { has_links: true, ..Setup::new(&programs.join("etcd"), count, &dir) })?;
-    let etcdctl = programs.join("etcdctl");
-    println!("{count} members are running; their data and logs are in {}", dir.display());
-    for (at, member) in cluster.members.iter().enumerate() {
-        println!("  {}  clients http://{}  peers {}", at + 1, member.endpoint(), member.peer_url());
-    }
-    println!("\ntry, in another terminal:");
-    println!("  export ETCDCTL_ENDPOINTS={}", cluster.endpoints());
-    for line in ["put greeting hello", "get greeting", "endpoint status -w table", "member list -w table"] {
-        println!("  {} {line}", etcdctl.display());
-    }
-    println!("\n{HELP}");
+    print_introduction(&cluster, &dir, &etcdctl);
+
     for line in std::io::stdin().lock().lines() {
         let line = line?;
         let words: Vec<&str> = line.split_whitespace().collect();
@@ -50,9 +51,25 @@ pub fn run(mut args: impl Iterator<Item = String>) -> Result<(), Error> {
             },
         }
     }
+
     drop(cluster);
     std::fs::remove_dir_all(&dir)?;
     Ok(())
+}
+
+fn print_introduction(cluster: &Cluster, dir: &Path, etcdctl: &Path) {
+    println!("{} members are running; their data and logs are in {}", cluster.members.len(), dir.display());
+    for (at, member) in cluster.members.iter().enumerate() {
+        println!("  {}  clients http://{}  peers {}", at + 1, member.endpoint(), member.peer_url());
+    }
+
+    println!("\ntry, in another terminal:");
+    println!("  export ETCDCTL_ENDPOINTS={}", cluster.endpoints());
+    for line in ["put greeting hello", "get greeting", "endpoint status -w table", "member list -w table"] {
+        println!("  {} {line}", etcdctl.display());
+    }
+
+    println!("\n{HELP}");
 }
 
 fn execute(cluster: &mut Cluster, etcdctl: &Path, words: &[&str]) -> Result<(), String> {
@@ -61,6 +78,7 @@ fn execute(cluster: &mut Cluster, etcdctl: &Path, words: &[&str]) -> Result<(), 
         Ok(number @ 1..) if number <= count => Ok(number - 1),
         _ => Err(format!("invalid member {word}: members are 1 to {count}")),
     };
+
     match words {
         ["status"] => {
             let args = ["endpoint", "status", "-w", "table", "--endpoints", &cluster.endpoints()];

@@ -40,6 +40,7 @@ fn schema(files: &[prost_types::FileDescriptorProto]) -> Result<String, String> 
             messages.insert(name, &message.field);
         }
     }
+
     let index = |name: &str| messages.keys().position(|key| *key == name.trim_start_matches('.'));
     let mut text = format!("static MESSAGES: [(&str, &[(u32, Kind)]); {}] = [\n", messages.len());
     for (name, fields) in &messages {
@@ -57,6 +58,7 @@ fn schema(files: &[prost_types::FileDescriptorProto]) -> Result<String, String> 
             };
             kinds.push((field.number(), kind));
         }
+
         kinds.sort();
         let fields: Vec<_> = kinds.iter().map(|(number, kind)| format!("({number}, Kind::{kind})")).collect();
         text += &format!("    ({name:?}, &[{}]),\n", fields.join(", "));
@@ -70,6 +72,7 @@ fn methods(files: &[prost_types::FileDescriptorProto]) -> String {
     /// Numbers of `FileDescriptorProto.service` and `ServiceDescriptorProto.method`, in the paths of comments.
     const SERVICE: i32 = 6;
     const METHOD: i32 = 2;
+
     let mut text = String::from("methods! {\n");
     for file in files {
         let locations = file.source_code_info.iter().flat_map(|info| &info.location);
@@ -79,7 +82,9 @@ fn methods(files: &[prost_types::FileDescriptorProto]) -> String {
                     locations.clone().find(|at| at.path == [SERVICE, service_at, METHOD, method_at]);
                 let lines = comment.map_or("", |at| at.leading_comments()).lines();
                 let routes: Vec<_> = lines.filter_map(|line| line.trim().strip_prefix("POST ")).collect();
-                let (short, name) = (service.name(), method.name());
+
+                let short = service.name();
+                let name = method.name();
                 let variant =
                     format!("{short}{}", name.strip_prefix(short).unwrap_or(name)).replace("KV", "Kv");
                 let kind = match (method.client_streaming(), method.server_streaming()) {
@@ -89,6 +94,7 @@ fn methods(files: &[prost_types::FileDescriptorProto]) -> String {
                 };
                 let [request, response] = [method.input_type(), method.output_type()].map(|name| &name[1..]);
                 let service = format!("{}.{short}", file.package());
+
                 text += &format!(
                     "    {variant}: {service:?} {name:?} {kind} {request:?} {response:?} {routes:?}\n"
                 );

@@ -13,34 +13,120 @@ mod sim;
 mod tidy;
 mod torture;
 
-fn main() -> std::process::ExitCode {
-    let task = std::env::args().nth(1).unwrap_or_default();
-    let result = match task.as_str() {
+use std::process::ExitCode;
+
+use bytes::Bytes;
+use cli::command::{find, full_name};
+use cli::{Flags, Parsed};
+
+type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
+
+type Subcommand = cli::Command<Task>;
+
+/// The function that executes a subcommand.
+#[derive(Clone, Copy)]
+enum Task {
+    /// Gets the flags that the subcommand declares, and the remaining arguments.
+    Own(fn(&Flags, &[String]) -> Result<()>),
+    /// Gets all arguments unparsed, even `--help`, and passes them on to another program.
+    Forward(fn(&[String]) -> Result<()>),
+}
+
+static ROOT: Subcommand = Subcommand {
+    usage: "xtask",
+    about: "Tasks of the project. `cargo generate` and `cargo kubernetes-schema` run two further ones.",
+    subcommands: &[
+        &bench::COMMAND,
+        &cluster::COMMAND,
+        &dist::COMMAND,
+        &dist::NOTICES,
         #[cfg(feature = "generate")]
-        "generate" => generate::run(),
+        &GENERATE,
         #[cfg(feature = "generate")]
-        "kubernetes-schema" => kubernetes_schema::run(),
-        "bench" => bench::run(std::env::args().skip(2)),
-        "cluster" => cluster::run(std::env::args().skip(2)),
-        "dist" => dist::run(std::env::args().skip(2)),
-        "notices" => dist::print_notices(),
-        "mutants" => mutants::run(std::env::args().skip(2)),
-        "pgo" => pgo::run(std::env::args().skip(2)),
-        "quick" => torture::build().map(|dir| println!("{}", dir.display())),
-        "sim" => sim::run(std::env::args().skip(2), &["--seed"]),
-        "soak" => sim::run(std::env::args().skip(2), &["--minutes"]),
-        "tidy" => tidy::run(),
-        "torture" => torture::run(std::env::args().skip(2)),
-        _ => Err(
-            "tasks: bench, cluster, dist, mutants, notices, pgo, quick, sim, soak, tidy, torture; cargo generate, cargo kubernetes-schema"
-                .into(),
-        ),
+        &KUBERNETES_SCHEMA,
+        &mutants::COMMAND,
+        &pgo::COMMAND,
+        &sim::SIM,
+        &sim::SOAK,
+        &TIDY,
+        &torture::COMMAND,
+        &torture::QUICK,
+    ],
+    ..Subcommand::DEFAULTS
+};
+
+#[cfg(feature = "generate")]
+static GENERATE: Subcommand = Subcommand {
+    usage: "generate",
+    about: "Compiles the .proto files of the API",
+    check: no_arguments,
+    run: Some(Task::Own(|_, _| generate::run())),
+    ..Subcommand::DEFAULTS
+};
+
+#[cfg(feature = "generate")]
+static KUBERNETES_SCHEMA: Subcommand = Subcommand {
+    usage: "kubernetes-schema",
+    about: "Compiles the schema of Kubernetes' built-in kinds",
+    check: no_arguments,
+    run: Some(Task::Own(|_, _| kubernetes_schema::run())),
+    ..Subcommand::DEFAULTS
+};
+
+static TIDY: Subcommand = Subcommand {
+    usage: "tidy",
+    about: "Checks the conventions of CONTRIBUTING.md",
+    check: no_arguments,
+    run: Some(Task::Own(|_, _| tidy::run())),
+    ..Subcommand::DEFAULTS
+};
+
+fn main() -> ExitCode {
+    let args: Vec<Bytes> = std::env::args_os().skip(1).map(|arg| arg.into_encoded_bytes().into()).collect();
+    let (path, rest) = match find(&ROOT, &args) {
+        Ok(found) => found,
+        Err(error) => {
+            eprintln!("xtask: {}\n{}", error.invalid, error.hint);
+            return ExitCode::FAILURE;
+        }
+    };
+
+    // The parser would refuse the flags of another program.
+    let result = match path[path.len() - 1].run {
+        Some(Task::Forward(forward)) => forward(&to_strings(&rest)),
+        _ => parse_and_run(&args),
     };
     match result {
-        Ok(()) => std::process::ExitCode::SUCCESS,
+        Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("xtask {task}: {error}");
-            std::process::ExitCode::FAILURE
+            eprintln!("{}: {error}", full_name(&path));
+            ExitCode::FAILURE
         }
+    }
+}
+
+fn parse_and_run(args: &[Bytes]) -> Result<()> {
+    match cli::parse(&ROOT, args).map_err(|error| format!("{}\n{}", error.invalid, error.hint))? {
+        Parsed::Run(Task::Own(run), flags, rest) => return run(&flags, &to_strings(&rest)),
+        Parsed::Run(Task::Forward(_), ..) => unreachable!("`main` runs these tasks without parsing"),
+        Parsed::Help(path) => {
+            let command = path[path.len() - 1];
+            let description = if command.details.is_empty() { command.about } else { command.details };
+            print!("{description}\n\n{}", cli::help::usage(&path));
+        }
+        Parsed::Words(words) => print!("{words}"),
+    }
+    Ok(())
+}
+
+fn to_strings(args: &[Bytes]) -> Vec<String> {
+    args.iter().map(|arg| String::from_utf8_lossy(arg).into_owned()).collect()
+}
+
+/// The `check` of a subcommand that accepts only flags.
+fn no_arguments(args: &[Bytes]) -> std::result::Result<(), String> {
+    match args.first() {
+        None => Ok(()),
+        Some(first) => Err(format!("unexpected argument {:?}", String::from_utf8_lossy(first))),
     }
 }

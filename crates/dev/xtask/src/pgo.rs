@@ -7,16 +7,32 @@ use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use cli::Kind::{Bool, Text};
+use cli::flag::flag;
+use cli::{Flag, Flags};
+
 use crate::dist::tools::{cargo, list, output, remove_dir, run as execute, write};
+use crate::{Result, Subcommand, Task, no_arguments};
 
-type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
+pub const BENCH: Flag =
+    flag("bench", Text, "", "train with the balsa-bench at this path instead of building it");
+pub const REUSE: Flag = flag(
+    "reuse",
+    Bool,
+    "false",
+    "use the profile of the last run; functions that have changed since then do not gain from it",
+);
 
-const USAGE: &str = "cargo xtask pgo [--bench PATH] [--reuse]
-
-Builds etcd and etcdctl for this machine into target/HOST/shipped, optimized with a profile of the benchmark.
-
-  --bench PATH   train with this balsa-bench instead of building it
-  --reuse        use the profile of the last run; functions that have changed since then do not gain from it";
+pub static COMMAND: Subcommand = Subcommand {
+    usage: "pgo",
+    about: "Builds etcd and etcdctl with profile-guided optimization",
+    details: "Builds etcd and etcdctl for this machine into target/HOST/shipped, optimized with a profile of the \
+              benchmark.",
+    flags: &[BENCH, REUSE],
+    check: no_arguments,
+    run: Some(Task::Own(|flags, _| run(flags))),
+    ..Subcommand::DEFAULTS
+};
 
 const SELECTION: [&str; 3] = ["--profile=shipped", "--package=balsa-server", "--package=balsa-etcdctl"];
 
@@ -40,19 +56,9 @@ const NO_VALUE_PROFILES: &str = "-Cllvm-args=-disable-vp";
 /// The standard library is not instrumented, so even a matching profile lacks some functions.
 const KNOWN_PERCENT_MIN: usize = 75;
 
-pub fn run(mut args: impl Iterator<Item = String>) -> Result<()> {
-    let (mut bench, mut reuse) = (None, false);
-    while let Some(arg) = args.next() {
-        match arg.as_str() {
-            "--bench" => bench = Some(resolve_bench(&args.next().ok_or(USAGE)?)?),
-            "--reuse" => reuse = true,
-            "--help" | "-h" => {
-                println!("{USAGE}");
-                return Ok(());
-            }
-            _ => return Err(format!("unknown option {arg:?}\n\n{USAGE}").into()),
-        }
-    }
+fn run(flags: &Flags) -> Result<()> {
+    let bench = resolve_bench(flags)?;
+
     let metadata = output(cargo().args(["metadata", "--format-version=1", "--no-deps"]))?;
     let metadata: serde_json::Value = serde_json::from_str(&metadata)?;
     let target = metadata["target_directory"].as_str().ok_or("cargo names no target directory")?;
@@ -62,9 +68,11 @@ pub fn run(mut args: impl Iterator<Item = String>) -> Result<()> {
         build.args(["build", "--target", &pgo.host]).args(SELECTION);
         build
     };
-    if !reuse {
+
+    if !flags.is_on(REUSE.name) {
         pgo.train(&mut build(), bench)?;
     }
+
     eprintln!("== optimized build");
     execute(pgo.optimize(&mut build())?)?;
     pgo.verify()?;
@@ -72,12 +80,17 @@ pub fn run(mut args: impl Iterator<Item = String>) -> Result<()> {
     Ok(())
 }
 
-/// Returns the absolute path for `--bench`. A wrong program fails here, and not after the instrumented build.
-pub fn resolve_bench(path: &str) -> Result<PathBuf> {
+/// Returns the absolute path for `--bench`, if set. A wrong program fails here, and not after the instrumented build.
+pub fn resolve_bench(flags: &Flags) -> Result<Option<PathBuf>> {
+    if !flags.changed(BENCH.name) {
+        return Ok(None);
+    }
+
+    let path = flags.text(BENCH.name);
     let bench = Path::new(path).canonicalize().map_err(|error| format!("{path}: {error}"))?;
     output(Command::new(&bench).arg("--list"))
         .map_err(|error| format!("--bench must name a balsa-bench: {error}"))?;
-    Ok(bench)
+    Ok(Some(bench))
 }
 
 /// The optimization of Cargo's profile `shipped` for this machine.
@@ -97,6 +110,7 @@ impl Pgo {
         let host = rustc("--print=host-tuple")?;
         let of_rustup = Path::new(&rustc("--print=target-libdir")?).with_file_name("bin/llvm-profdata");
         let profdata = std::env::var_os("LLVM_PROFDATA").map_or(of_rustup, PathBuf::from);
+
         let needed = llvm_major(&rustc("-vV")?).ok_or("rustc -vV names no version of LLVM")?;
         let version = output(Command::new(&profdata).arg("--version")).unwrap_or_default();
         if llvm_major(&version) != Some(needed) {
@@ -106,6 +120,7 @@ impl Pgo {
             )
             .into());
         }
+
         Ok(Pgo { built: target.join(&host).join("shipped"), target: target.to_owned(), host, profdata })
     }
 
@@ -118,24 +133,26 @@ impl Pgo {
         let bench = bench.map_or_else(|| self.build_bench(), Ok)?;
         let raw = self.built.join("training");
         remove_dir(&raw)?;
+
         eprintln!("== instrumented build");
         // With `--target`, the flags do not apply to build scripts and macros. With an underscore in its name, the
         // crate `cc` does not pass a flag on to the C compiler.
         let flags = ["-Cprofile_generate", RELOCATE_COUNTERS, NO_VALUE_PROFILES];
         execute(add_flags(build.arg("--bin=etcd"), &flags))?;
+
         eprintln!("== training");
         let mut merge = Command::new(&self.profdata);
         merge.args(["merge", "--output"]).arg(self.profile());
         for (nth, (args, weight)) in TRAINING.into_iter().enumerate() {
-            let (dir, mut load) = (raw.join(nth.to_string()), Command::new(&bench));
+            let dir = raw.join(nth.to_string());
+            let mut load = Command::new(&bench);
             load.args(["--alone", "--no-floor", "--balsa"]).arg(self.built.join("etcd"));
             output(load.args(args.split(' ')).env("LLVM_PROFILE_FILE", dir.join(RAW_FILE)))?;
-            merge.args(
-                list(&dir)?
-                    .iter()
-                    .map(|file| format!("--weighted-input={weight},{}", dir.join(file).display())),
-            );
+            for file in list(&dir)? {
+                merge.arg(format!("--weighted-input={weight},{}", dir.join(file).display()));
+            }
         }
+
         execute(&mut merge)?;
         remove_dir(&raw)
     }

@@ -2,26 +2,31 @@
 //! new seeds for some time. A failed run prints its timeline and how to repeat it.
 use std::process::Command;
 
-/// Passes `args` to the simulator. They must include one of `needed`.
-pub fn run(args: impl Iterator<Item = String>, needed: &[&str]) -> Result<(), Box<dyn std::error::Error>> {
-    let args: Vec<String> = args.collect();
-    if !args.iter().any(|arg| needed.contains(&arg.as_str())) {
-        return Err(format!("missing argument: {} N", needed.join(" or ")).into());
+use crate::bench::run_checked;
+use crate::{Result, Subcommand, Task};
+
+pub static SIM: Subcommand = Subcommand {
+    usage: "sim --seed N",
+    about: "Runs one simulation of a cluster",
+    run: Some(Task::Forward(|args| run(args, "--seed"))),
+    ..Subcommand::DEFAULTS
+};
+
+pub static SOAK: Subcommand = Subcommand {
+    usage: "soak --minutes N",
+    about: "Runs simulations with new seeds for some time",
+    run: Some(Task::Forward(|args| run(args, "--minutes"))),
+    ..Subcommand::DEFAULTS
+};
+
+/// Passes `args` to the simulator. They must include the flag `required`, or ask for help.
+fn run(args: &[String], required: &str) -> Result<()> {
+    let has_flag = |flag| args.iter().any(|arg| arg.split('=').next() == Some(flag));
+    if ![required, "--help", "-h"].into_iter().any(has_flag) {
+        return Err(format!("missing argument: {required} N").into());
     }
+
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    crate::bench::run_checked(
-        cargo
-            .args([
-                "run",
-                "--quiet",
-                "--package",
-                "balsa-sim",
-                "--features",
-                "mutations",
-                "--bin",
-                "sim",
-                "--",
-            ])
-            .args(args),
-    )
+    cargo.args(["run", "--quiet", "--package=balsa-sim", "--features=mutations", "--bin=sim", "--"]);
+    run_checked(cargo.args(args))
 }

@@ -21,7 +21,8 @@ impl Apt {
     /// Fetches the lists of packages for `arch` into `dir`.
     pub fn new(dir: PathBuf, arch: Arch) -> Result<Apt> {
         fs::create_dir_all(dir.join("lists/partial"))?;
-        let (state, arch) = (dir.display(), arch.name);
+        let state = dir.display();
+        let arch = arch.name;
         let settings = format!(
             r#"Dir::State "{state}"; Dir::State::status "/dev/null"; Dir::Cache "{state}"; APT::Sandbox::User "root";
             APT::Architecture "{arch}"; Acquire::Languages "none";

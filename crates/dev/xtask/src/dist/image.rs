@@ -67,7 +67,8 @@ impl Layer {
 
 /// Returns a root file system with what the programs need.
 pub fn base(build: &Build<'_>, apt: &Apt) -> Result<PathBuf> {
-    let (unpacked, root) = (build.work.join("debian"), build.work.join("root"));
+    let unpacked = build.work.join("debian");
+    let root = build.work.join("root");
     for name in ["base-files", "ca-certificates"] {
         let package = apt.download(name)?;
         package.unpack(&unpacked)?;
@@ -90,7 +91,8 @@ pub fn base(build: &Build<'_>, apt: &Apt) -> Result<PathBuf> {
 
 /// Adds the programs to `root`, and writes it as one image without the files in `shell`, and as one with them.
 pub fn write_images(build: &Build<'_>, root: &Path, shell: &Path) -> Result<()> {
-    let (root_tar, shell_tar) = (build.work.join("root.tar"), build.work.join("shell.tar"));
+    let root_tar = build.work.join("root.tar");
+    let shell_tar = build.work.join("shell.tar");
     for program in PROGRAMS {
         copy(build.work.join("static").join(program), root.join("usr/local/bin").join(program))?;
     }
@@ -121,6 +123,7 @@ fn write_image(build: &Build<'_>, variant: &Variant, layers: &[Layer]) -> Result
         write(build.work.join("blob.json"), value.to_string())?;
         blob(&build.work.join("blob.json"), kind)
     };
+
     let config = json_blob(config(build, variant, layers), "config.v1+json")?;
     let layers =
         layers.iter().map(|layer| blob(&layer.file, "layer.v1.tar+gzip")).collect::<Result<Vec<_>>>()?;
@@ -128,8 +131,10 @@ fn write_image(build: &Build<'_>, variant: &Variant, layers: &[Layer]) -> Result
     let manifest = json!({"schemaVersion": 2, "mediaType": media_type, "config": config, "layers": layers});
     let mut manifest = json_blob(manifest, "manifest.v1+json")?;
     manifest["platform"] = json!({"os": "linux", "architecture": build.arch.name});
+
     write(layout.join("index.json"), index(variant, &manifest).to_string())?;
     write(layout.join("oci-layout"), r#"{"imageLayoutVersion":"1.0.0"}"#)?;
+
     // `docker load` reads this file instead of the index.
     let path = |blob: &Value| blob_path(blob["digest"].as_str().unwrap_or_default());
     let mut names = variant.tags().map(|tag| format!("balsa:{tag}")).to_vec();
@@ -137,6 +142,7 @@ fn write_image(build: &Build<'_>, variant: &Variant, layers: &[Layer]) -> Result
     let layers: Vec<String> = layers.iter().map(path).collect();
     let docker = json!([{"Config": path(&config), "RepoTags": names, "Layers": layers}]);
     write(layout.join("manifest.json"), docker.to_string())?;
+
     let archive = build.dist.join(format!("{}{}.oci.tar", build.name(), variant.suffix));
     run(build.tar(&layout).arg("-cf").arg(archive).args(list(&layout)?))
 }

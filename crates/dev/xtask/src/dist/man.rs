@@ -35,7 +35,10 @@ fn add_command(page: &mut String, program: &str, path: &[&str], ask: Ask<'_>) ->
 
 /// Converts a help page to roff. Also returns the subcommands that it lists.
 fn convert(help: &str) -> (String, Vec<&str>) {
-    let (mut roff, mut commands, mut lists_commands) = (String::new(), Vec::new(), false);
+    let mut roff = String::new();
+    let mut commands = Vec::new();
+    let mut lists_commands = false;
+
     for line in help.lines().filter(|line| !line.starts_with("Use \"")) {
         let text = line.trim();
         let indent = line.len() - line.trim_start().len();
@@ -49,7 +52,9 @@ fn convert(help: &str) -> (String, Vec<&str>) {
         } else if indent == 2 || text.starts_with('-') {
             let (term, meaning) =
                 text.split_once(if lists_commands { " " } else { "  " }).unwrap_or((text, ""));
-            commands.extend(lists_commands.then_some(term));
+            if lists_commands {
+                commands.push(term);
+            }
             roff += &format!(".TP\n\\fB{}\\fR\n", escape(term));
             if !meaning.is_empty() {
                 roff += &format!("{}\n.br\n", escape(meaning.trim()));

@@ -16,12 +16,29 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use options::{Options, USAGE};
+use cli::Flags;
+use options::Options;
 use tools::{cargo, copy, output, run as execute, write};
 
 use crate::pgo::Pgo;
+use crate::{Result, Subcommand, Task, no_arguments};
 
-type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
+pub static COMMAND: Subcommand = Subcommand {
+    usage: "dist [amd64] [arm64]",
+    about: "Builds archives, packages, images and the Helm chart",
+    details: options::DETAILS,
+    flags: options::FLAGS,
+    run: Some(Task::Own(run)),
+    ..Subcommand::DEFAULTS
+};
+
+pub static NOTICES: Subcommand = Subcommand {
+    usage: "notices",
+    about: "Prints the licences of the libraries in the programs",
+    check: no_arguments,
+    run: Some(Task::Own(|_, _| print_notices())),
+    ..Subcommand::DEFAULTS
+};
 
 const SIGNING_KEY: &str = "BALSA_SIGNING_KEY";
 
@@ -137,7 +154,7 @@ fn workspace() -> Result<(PathBuf, serde_json::Value)> {
 }
 
 /// `cargo xtask notices`: prints the licences of the libraries in static programs that are built on this machine.
-pub fn print_notices() -> Result<()> {
+fn print_notices() -> Result<()> {
     let (source, metadata) = workspace()?;
     let arch =
         ARCHES.into_iter().find(|arch| arch.qemu().is_none()).ok_or("only amd64 and arm64 are supported")?;
@@ -156,14 +173,12 @@ fn signing_key() -> Result<Option<PathBuf>> {
 }
 
 /// Builds everything for the architectures in `args`.
-pub fn run(args: impl Iterator<Item = String>) -> Result<()> {
-    let Some(options) = Options::parse(args)? else {
-        println!("{USAGE}");
-        return Ok(());
-    };
+fn run(flags: &Flags, args: &[String]) -> Result<()> {
+    let options = Options::new(flags, args)?;
     tools::check(&options.arches)?;
     let key = signing_key()
         .map_err(|error| format!("{SIGNING_KEY} must name the file of a private SSH key: {error}"))?;
+
     let (source, metadata) = workspace()?;
     let target = Path::new(metadata["target_directory"].as_str().ok_or("cargo names no target directory")?);
     // A profile fits only the target on which it was recorded, and an emulator would distort the training.

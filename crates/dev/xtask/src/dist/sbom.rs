@@ -24,6 +24,7 @@ pub fn describe(source: &Path, arch: Arch, metadata: &Value) -> Result<(Value, S
     let tree = ["tree", "--edges=normal,no-proc-macro", "--prefix=depth", "--target", &arch.target()];
     let tree = output(cargo().args(tree).args(SELECTION).current_dir(source))?;
     let (roots, graph) = parse_tree(&tree);
+
     let mut components = npm_components(source)?;
     let mut notices: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (name, dir) in [
@@ -34,6 +35,7 @@ pub fn describe(source: &Path, arch: Arch, metadata: &Value) -> Result<(Value, S
             notices.entry(text).or_default().push(name.to_owned());
         }
     }
+
     for &(name, version) in graph.keys() {
         let mut packages = metadata["packages"].as_array().into_iter().flatten();
         let package = packages
@@ -47,6 +49,7 @@ pub fn describe(source: &Path, arch: Arch, metadata: &Value) -> Result<(Value, S
             "version": version,
             "licenses": [{"expression": licence}],
         });
+
         // The crates of the workspace are not on crates.io, where the URL would point.
         if !package["source"].is_null() {
             component["purl"] = format!("pkg:cargo/{name}@{}", version.replace('+', "%2B")).into();
@@ -55,15 +58,17 @@ pub fn describe(source: &Path, arch: Arch, metadata: &Value) -> Result<(Value, S
             if texts.is_empty() {
                 texts.push(format!("Licensed under {licence}. Authors: {}", package["authors"]));
             }
-            texts
-                .into_iter()
-                .for_each(|text| notices.entry(text).or_default().push(format!("{name} {version}")));
+            for text in texts {
+                notices.entry(text).or_default().push(format!("{name} {version}"));
+            }
         }
         components.push(component);
     }
+
     let depends = |from: String, on: &BTreeSet<Crate<'_>>| json!({"ref": from, "dependsOn": on.iter().copied().map(reference).collect::<Vec<_>>()});
     let mut dependencies = vec![depends("balsa".into(), &roots)];
     dependencies.extend(graph.iter().map(|(from, on)| depends(reference(*from), on)));
+
     let glibc = glibc_version(arch)?;
     components.push(json!({"type": "library", "name": "libc6", "version": glibc, "purl": format!("pkg:deb/debian/libc6@{glibc}")}));
     let sbom = json!({
@@ -76,6 +81,7 @@ pub fn describe(source: &Path, arch: Arch, metadata: &Value) -> Result<(Value, S
         "components": components,
         "dependencies": dependencies,
     });
+
     let notices =
         notices.iter().map(|(text, crates)| format!("==== {}\n\n{text}\n\n", crates.join("\n==== ")));
     Ok((sbom, notices.chain([glibc_notice(&glibc)?]).collect()))
@@ -104,7 +110,8 @@ fn npm_components(source: &Path) -> Result<Vec<Value>> {
     let bundled =
         lock["packages"].as_object().into_iter().flatten().filter(|(_, package)| package["dev"] != true);
     let components = bundled.filter_map(|(dir, package)| {
-        let (name, version) = (dir.rsplit_once("node_modules/")?.1, package["version"].as_str()?);
+let name = dir.rsplit_once("node_modules/")?.1;
+let version = package["version"].as_str()?;
         let purl = format!("pkg:npm/{}@{version}", name.replace('@', "%40"));
         let licenses = json!([{"expression": package["license"]}]);
         Some(json!({"type": "library", "bom-ref": purl, "purl": purl, "name": name, "version": version, "licenses": licenses}))
@@ -118,7 +125,8 @@ fn reference((name, version): Crate<'_>) -> String {
 
 /// Returns the roots in the output of `cargo tree --prefix=depth`, and the dependencies of each crate.
 fn parse_tree(tree: &str) -> (BTreeSet<Crate<'_>>, BTreeMap<Crate<'_>, BTreeSet<Crate<'_>>>) {
-    let (mut roots, mut graph) = (BTreeSet::new(), BTreeMap::<_, BTreeSet<_>>::new());
+    let mut roots = BTreeSet::new();
+    let mut graph = BTreeMap::<_, BTreeSet<_>>::new();
     let mut path = Vec::new();
     for line in tree.lines() {
         let rest = line.trim_start_matches(|c: char| c.is_ascii_digit());
@@ -127,9 +135,13 @@ fn parse_tree(tree: &str) -> (BTreeSet<Crate<'_>>, BTreeMap<Crate<'_>, BTreeSet<
         else {
             continue;
         };
+
         let this = (name, rest.split(' ').next().unwrap_or(rest));
         path.truncate(depth);
-        path.last().map_or(&mut roots, |parent| graph.entry(*parent).or_default()).insert(this);
+        match path.last() {
+            Some(parent) => graph.entry(*parent).or_default().insert(this),
+            None => roots.insert(this),
+        };
         graph.entry(this).or_default();
         path.push(this);
     }
@@ -140,7 +152,8 @@ fn parse_tree(tree: &str) -> (BTreeSet<Crate<'_>>, BTreeMap<Crate<'_>, BTreeSet<
 fn licence_texts(dir: &Path) -> Result<Vec<String>> {
     let mut texts = Vec::new();
     for name in list(dir)? {
-        let (path, name) = (dir.join(&name), name.to_uppercase());
+        let path = dir.join(&name);
+        let name = name.to_uppercase();
         let is_notice =
             ["LICEN", "COPYING", "COPYRIGHT", "NOTICE"].iter().any(|start| name.starts_with(start));
         if path.is_dir() {

@@ -54,12 +54,14 @@ pub fn layer(build: &Build<'_>, apt: Apt) -> Result<PathBuf> {
     write(root.join("etc/group"), format!("root:x:0:\nnonroot:x:{NON_ROOT}:\n"))?;
 
     // Each package's `copyright` refers to the texts in `common-licenses`.
-    let (base, unpacked) = (apt.download("base-files")?, build.work.join("licences"));
+    let base = apt.download("base-files")?;
+    let unpacked = build.work.join("licences");
     base.unpack(&unpacked)?;
     fs::rename(unpacked.join("usr/share/common-licenses"), root.join("usr/share/common-licenses"))?;
     packages.extend([base, apt.download("ca-certificates")?]);
 
-    let (sources, archive) = (build.work.join("sources"), format!("{}-shell-sources.tar", build.name()));
+    let sources = build.work.join("sources");
+    let archive = format!("{}-shell-sources.tar", build.name());
     apt.download_sources(&packages, &sources)?;
     run(build.tar(&sources).arg("-cf").arg(build.dist.join(&archive)).args(list(&sources)?))?;
     let notice = format!(

@@ -16,6 +16,7 @@ pub(super) fn check(arches: &[Arch]) -> Result<()> {
             missing.push(format!("  {name}: {advice}"));
         }
     };
+
     for tool in ["cargo-zigbuild", "cargo-deb", "cargo-generate-rpm"] {
         let is_present = works(&["cargo", tool.trim_start_matches("cargo-"), "--help"]);
         require(is_present, tool, &format!("cargo install --locked {tool}"));
@@ -23,12 +24,14 @@ pub(super) fn check(arches: &[Arch]) -> Result<()> {
     let has_zig = works(&["zig", "version"]) || works(&["python3", "-m", "ziglang", "version"]);
     require(has_zig, "zig", "pip install ziglang==0.15.2, or see https://ziglang.org/download");
     require(works(&["helm", "version"]), "helm", "kubernetes-helm from conda-forge, or see https://helm.sh");
+
     for tool in ["git", "tar", "gzip"] {
         require(works(&[tool, "--version"]), tool, &format!("apt-get install {tool}"));
     }
     require(works(&["readelf", "--version"]), "readelf", "apt-get install binutils");
     let is_debian = works(&["apt-get", "--version"]) && works(&["dpkg-deb", "--version"]);
     require(is_debian, "apt-get and dpkg-deb", "run this on Debian, or in a container of Debian");
+
     for arch in arches {
         let target = arch.target();
         let std = output(Command::new("rustc").args(["--print", "target-libdir", "--target", &target]))?;
@@ -45,6 +48,7 @@ pub(super) fn check(arches: &[Arch]) -> Result<()> {
             require(works(&[&qemu, "--version"]), &qemu, "apt-get install qemu-user");
         }
     }
+
     if missing.is_empty() { Ok(()) } else { Err(format!("missing tools:\n{}", missing.join("\n")).into()) }
 }
 
@@ -82,7 +86,8 @@ pub fn write(path: impl AsRef<Path>, content: impl AsRef<[u8]>) -> Result<()> {
 
 /// Copies a file with its permissions, and creates the directory.
 pub fn copy(from: impl AsRef<Path>, to: impl AsRef<Path>) -> Result<()> {
-    let (from, to) = (from.as_ref(), to.as_ref());
+    let from = from.as_ref();
+    let to = to.as_ref();
     let copied = to.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| fs::copy(from, to));
     Ok(copied
         .map(drop)

@@ -10,75 +10,73 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
+use cli::Flags;
+use cli::Kind::{List, Uint};
+use cli::flag::{flag, required};
 use sample::Mutant;
 use suite::{PARTS, Stage, Suite, Test};
 use tree::Tree;
 
 use crate::dist::tools::{cargo, output, write};
+use crate::{Result, Subcommand, Task, no_arguments};
 
-type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
-
-const USAGE: &str = "cargo xtask mutants --seed N [--count N] [--only TEXT]...
-
+const DETAILS: &str = "\
 Plants random bugs in a copy of the core, and prints which test catches each. Ignored tests do not take part. The results
 and the changes of the survivors are also written to target/mutants/seed-N.txt. Needs Linux with pkill, and
-`cargo install --locked cargo-mutants cargo-nextest`.
+`cargo install --locked cargo-mutants cargo-nextest`.";
 
-  --seed N      selects the sample
-  --count N     the size of the sample; 60 by default
-  --only TEXT   draws from the mutants whose names contain such a text, such as a file or a function";
-
-struct Options {
-    seed: u64,
-    count: usize,
-    only: Vec<String>,
-}
-
-impl Options {
-    fn parse(mut args: impl Iterator<Item = String>) -> Option<Options> {
-        let (mut seed, mut count, mut only) = (None, 60, Vec::new());
-        while let Some(flag) = args.next() {
-            let value = args.next()?;
-            match flag.as_str() {
-                "--seed" => seed = Some(value.parse().ok()?),
-                "--count" => count = value.parse().ok()?,
-                "--only" => only.push(value),
-                _ => return None,
-            }
-        }
-        Some(Options { seed: seed?, count, only })
-    }
-}
+pub static COMMAND: Subcommand = Subcommand {
+    usage: "mutants --seed N",
+    about: "Measures how many random bugs the tests catch",
+    details: DETAILS,
+    flags: &[
+        required(flag("seed", Uint, "0", "selects the sample")),
+        flag("count", Uint, "60", "the size of the sample"),
+        flag(
+            "only",
+            List,
+            "",
+            "draws from the mutants whose names contain such a text, such as a file or a function",
+        ),
+    ],
+    check: no_arguments,
+    run: Some(Task::Own(|flags, _| run(flags))),
+    ..Subcommand::DEFAULTS
+};
 
 /// Draws a sample, tests it, and prints the results.
-pub fn run(args: impl Iterator<Item = String>) -> Result<()> {
-    let options = Options::parse(args).ok_or(USAGE)?;
+fn run(flags: &Flags) -> Result<()> {
+    let seed = flags.uint("seed");
+    let count = usize::try_from(flags.uint("count"))?;
+
     for tool in ["mutants", "nextest"] {
         output(cargo().args([tool, "--version"]))
             .map_err(|_| format!("cargo-{tool} is missing; run `cargo install --locked cargo-{tool}`"))?;
     }
+
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..").canonicalize()?;
     let work = source.join("target/mutants");
     let tree = Tree::copy(&source, &work)?;
 
     eprintln!("== drawing mutants that compile");
-    let mut mutants = sample::draw(&source, options.seed, &options.only)?;
+    let mut mutants = sample::draw(&source, seed, &flags.list("only"))?;
     // About a quarter does not compile.
-    mutants.truncate(2 * options.count);
+    mutants.truncate(2 * count);
     tree.retain_compiling(&mut mutants)?;
-    mutants.truncate(options.count);
+    mutants.truncate(count);
     tree.plant(&mutants)?;
 
     eprintln!("== building the tests with {} mutants", mutants.len());
     let mut trial = Trial { suite: Suite::build(&tree)?, report: String::new() };
     let survivors = trial.run(&mutants)?;
+
     for mutant in &survivors {
         trial.record(&format!("survived  {}", mutant.name));
     }
     let caught = mutants.len() - survivors.len();
-    trial.record(&format!("seed {}: {caught} caught, {} survived", options.seed, survivors.len()));
+    trial.record(&format!("seed {seed}: {caught} caught, {} survived", survivors.len()));
     let diffs: Vec<&str> = survivors.iter().map(|mutant| mutant.diff.as_str()).collect();
-    write(work.join(format!("seed-{}.txt", options.seed)), format!("{}\n{}", trial.report, diffs.join("\n")))
+    write(work.join(format!("seed-{seed}.txt")), format!("{}\n{}", trial.report, diffs.join("\n")))
 }
 
 /// Gives the mutants to more and more tests.
@@ -120,7 +118,8 @@ impl Trial<'_> {
             && let Some(test) = self.suite.run(stage, &mutants, &mut passed)?
         {
             if let Some((at, how)) = self.culprit(stage, &mutants, &test)? {
-                self.record(&format!("caught    {}\n            by {test}, {how}", mutants.remove(at).name));
+                let caught = mutants.remove(at);
+                self.record(&format!("caught    {}\n            by {test}, {how}", caught.name));
             } else {
                 self.record(&format!("left out  {test}, whose failure no single mutant explains"));
                 self.suite.leave_out(test);
@@ -153,7 +152,8 @@ impl Trial<'_> {
 
 /// Returns the position of a suspect that `fails` on its own, provided that there is one.
 fn bisect<T>(suspects: &[T], mut fails: impl FnMut(&[T]) -> Result<bool>) -> Result<usize> {
-    let (mut start, mut end) = (0, suspects.len());
+    let mut start = 0;
+    let mut end = suspects.len();
     while end - start > 1 {
         let middle = start.midpoint(end);
         if fails(&suspects[start..middle])? {
