@@ -15,7 +15,7 @@ use engine::standby::Standby;
 use futures_util::future::join_all;
 use golang::Url;
 use grpc::http1::HttpHandler;
-use lifecycle::wait::{Action, CALLERS_MAX, Files, NewCluster, SEE_ERROR, Situation, Waiter};
+use lifecycle::wait::{Action, CALLERS_MAX, Files, NewCluster, Situation, Waiter};
 use logging as log;
 use membership::{List, Listed};
 use parking_lot::Mutex;
@@ -85,6 +85,14 @@ pub(crate) struct Wait<'a> {
     pub ports: Ports<'a>,
     /// Returns whether a volume was mounted, or a tool has changed the files.
     pub have_files_changed: &'a dyn Fn() -> bool,
+}
+
+/// How much of the error of the member is logged beside the reason to wait.
+#[derive(Clone, Copy)]
+enum ErrorDetail {
+    /// The reason has advice of its own, which that of the error could contradict.
+    CauseOnly,
+    WithAdvice,
 }
 
 /// What the rounds share with the handler of the peer ports.
@@ -349,6 +357,10 @@ impl Rounds<'_> {
     ) -> Result<Option<Outcome>, StartError> {
         let reason = match action {
             Action::Wait(reason) | Action::AskForReplacement { reason, .. } => reason,
+            Action::WaitAndShowError(reason) => {
+                self.announce(reason, ErrorDetail::WithAdvice);
+                return Ok(None);
+            }
             Action::Exit(reason) => return Err(Error::Config(reason).into()),
             Action::Restart => return Ok(Some(Outcome::Restart)),
             Action::AcceptMove => return Ok(Some(Outcome::MoveAccepted)),
@@ -391,6 +403,7 @@ impl Rounds<'_> {
                 self.announce(
                     "it finds out what a salvage would lose, which takes as long as a copy of the data"
                         .into(),
+                    ErrorDetail::CauseOnly,
                 );
                 self.preview = Some(Preview::make(config, situation).await);
                 return Ok(None);
@@ -401,12 +414,12 @@ impl Rounds<'_> {
                 return Ok(self.preview.is_none().then_some(Outcome::Restart));
             }
         };
-        self.announce(reason);
+        self.announce(reason, ErrorDetail::CauseOnly);
         Ok(None)
     }
 
     /// Reports to the log and the probes why the member waits. Errors and previews can name keys, so only the log gets them.
-    fn announce(&mut self, reason: String) {
+    fn announce(&mut self, reason: String, detail: ErrorDetail) {
         let (message, error) = match self.wait.obstacle {
             Obstacle::Restored => ("this member was restored, and waits", ""),
             Obstacle::PlainBootstrap | Obstacle::NoLog(_)
@@ -426,7 +439,10 @@ impl Rounds<'_> {
         }
 
         let data_dir = &self.wait.config.data_dir;
-        let error = if reason.contains(SEE_ERROR) { error } else { replica::without_advice(error) };
+        let error = match detail {
+            ErrorDetail::CauseOnly => replica::without_advice(error),
+            ErrorDetail::WithAdvice => error,
+        };
         match (&self.preview, error) {
             (Some(preview), _) => {
                 log::warning!(

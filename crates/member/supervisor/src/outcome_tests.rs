@@ -110,7 +110,7 @@ fn wait(finding: Finding, repairs: bool, others: &str) -> &'static str {
     };
 
     match decide(finding == Finding::Removed) {
-        Action::Wait(_) => "wait",
+        Action::Wait(_) | Action::WaitAndShowError(_) => "wait",
         Action::PreviewSalvage => "offer",
         Action::SetAside(1) => "replace",
         Action::AskForReplacement { id: 1, .. } if decide(true) == Action::SetAside(1) => "replace",

@@ -32,7 +32,6 @@ use membership::{List, Listed};
 use store::Member;
 
 pub use self::situation::{Blocker, Files, NewCluster, Restorable, Situation};
-pub use self::unusable::SEE_ERROR;
 
 /// The most callers that are asked in return in one round, or remembered.
 pub const CALLERS_MAX: usize = 16;
@@ -43,6 +42,8 @@ pub const CALLERS_MAX: usize = 16;
 pub enum Action {
     /// Says this, and asks again.
     Wait(String),
+    /// Like [`Action::Wait`], for a reason that refers to the advice in the error of the member.
+    WaitAndShowError(String),
     /// Ends with this error, which only a change of its settings can remove.
     Exit(String),
     /// Ends, because its cluster has seen it run under this id.
@@ -167,7 +168,11 @@ impl Waiter {
         };
 
         match action {
-            Action::Wait(_) | Action::Restart | Action::AcceptMove | Action::PreviewSalvage => {}
+            Action::Wait(_)
+            | Action::WaitAndShowError(_)
+            | Action::Restart
+            | Action::AcceptMove
+            | Action::PreviewSalvage => {}
             Action::Exit(_) | Action::ExitAsBootstrapped(_) => {
                 assert!(situation.list.is_none(), "a member with a members file exits");
             }

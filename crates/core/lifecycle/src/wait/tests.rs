@@ -105,7 +105,9 @@ fn situation(files: Files, answers: &[Answer]) -> Situation {
 fn expect(situation: &Situation, expected: Expected) {
     match (Waiter::new(HOLD_MS).decide(0, situation), expected) {
         (action, Does(expected)) => assert_eq!(action, expected),
-        (Action::Wait(reason), Waits(part)) => assert!(reason.contains(part), "{reason} lacks {part}"),
+        (Action::Wait(reason) | Action::WaitAndShowError(reason), Waits(part)) => {
+            assert!(reason.contains(part), "{reason} lacks {part}")
+        }
         (Action::AskForReplacement { id, .. }, Asks) => assert_eq!(id, 1),
         (action, Waits(_) | Asks) => panic!("{action:?} is not expected"),
     }

@@ -5,8 +5,8 @@ use replica::Finding::{self, *};
 
 use super::{Action, Situation, Waiter};
 
-/// Part of each reason that leaves the remedy to the error of the member.
-pub const SEE_ERROR: &str = "the error in its log says";
+/// Part of each reason of [`Action::WaitAndShowError`].
+const SEE_ERROR: &str = "the error in its log says";
 const CONFLICT: &str = "it may have committed writes that the leader lacks, so it is neither repaired nor replaced. If the \
                         others have the right data, keep a copy of its files, and give it an empty data directory. If this member has the right data, empty the others";
 const MOVED: &str = "it calls no member and writes no backup, because it may be a copy. Give a copy its own backup URL \
@@ -32,6 +32,8 @@ impl Waiter {
         }
 
         let wait = |advice: &str| Action::Wait(format!("{}; {advice}", finding.summary()));
+        let wait_and_show_error =
+            |advice: &str| Action::WaitAndShowError(format!("{}; {advice}", finding.summary()));
         let wait_for_volume = || wait("mount it, and the member goes on");
         let Some(list) = situation.own_list() else {
             return if finding == Unmounted {
@@ -49,11 +51,12 @@ impl Waiter {
                 return wait("list its new URLs in the members file, and --update-peer-urls takes effect");
             }
             Moved => return wait(MOVED),
-            Refused | SecondCluster => return wait(&format!("{SEE_ERROR} what to do")),
+            Refused | SecondCluster => return wait_and_show_error(&format!("{SEE_ERROR} what to do")),
             _ if is_salvageable && situation.has_only_copy(list) => {
                 let by_hand =
                     format!("no other member has the data, so run 'etcdutl salvage' as {SEE_ERROR}");
-                return salvage(situation, finding.summary()).unwrap_or_else(|| wait(&by_hand));
+                return salvage(situation, finding.summary())
+                    .unwrap_or_else(|| wait_and_show_error(&by_hand));
             }
             DamagedDatabase | DamagedLog | LeaderExpectsEntries | Removed => {}
             Conflict | Disputed | FalseMembers | OldClusterRuns | OtherHistory | OnlyCopy
