@@ -62,6 +62,7 @@ impl Span {
 
 impl Catalog {
     /// Returns the error text for a moment that no span contains, with the flags that select the nearest states.
+    /// The crate `bulk` parses this text from the stderr of `etcdutl`.
     fn describe_uncovered(&self, timeline: Option<u64>, target: Target) -> String {
         let spans = self.spans.iter().filter(|span| timeline.is_none_or(|number| number == span.timeline));
         if spans.clone().next().is_none() {

@@ -26,6 +26,14 @@ pub enum Error {
     /// `etcdutl` has failed, and has printed the reason.
     #[error("etcdutl has failed")]
     Reported,
+    /// The backup does not cover the requested moment.
+    #[error("{text}")]
+    NotCovered {
+        /// What `etcdutl` has written to stderr.
+        text: String,
+        /// The flags that select the last state before the moment, if the backup has one.
+        earlier_flags: Option<Vec<String>>,
+    },
     /// The keys would fill the database.
     #[error("{}; {}", NO_SPACE, SPACE_ADVICE)]
     NoSpace,

@@ -113,7 +113,7 @@ impl Past {
                     flags.push(format!("--timeline={timeline}"));
                 }
                 let requested = if timeline == 0 { Timeline::Unnamed } else { Timeline::Named };
-                Ok(self.export(&flags, requested).await?.0)
+                Ok(self.export(self.backup()?, &flags, requested).await?.0)
             }
         }
     }
@@ -121,12 +121,13 @@ impl Past {
     /// Returns the last state up to a time. It can be much older, because an idle cluster records nothing.
     pub(crate) async fn at_time(&self, time: &str) -> Result<Exported> {
         let _guard = self.exporting.lock().await;
-        let problem = match self.export(&[format!("--at-time={time}")], Timeline::Named).await {
-            Err(problem) if problem.problem.contains("does not cover") => problem.problem,
+        let backup = self.backup()?;
+        let earlier_flags = match self.export(backup, &[format!("--at-time={time}")], Timeline::Named).await {
+            Err(bulk::Error::NotCovered { earlier_flags, .. }) => earlier_flags,
             result => return Ok(result?.1),
         };
-        let Some((_, flags)) = problem.lines().find_map(|line| line.split_once("before it, use instead: "))
-        else {
+
+        let Some(flags) = earlier_flags else {
             let advice = "Choose a later one. `etcdutl backup list` shows where it begins.";
             return Err(Problem::new(
                 StatusCode::NOT_FOUND,
@@ -134,7 +135,7 @@ impl Past {
                 advice,
             ));
         };
-        Ok(self.export(&Vec::from_iter(flags.split(' ').map(str::to_owned)), Timeline::Named).await?.1)
+        Ok(self.export(backup, &flags, Timeline::Named).await?.1)
     }
 
     /// Returns the log. One that reaches revision `needed` is not read again.
@@ -174,9 +175,14 @@ impl Past {
         self.exports.borrow().iter().find(has_moment).map(|export| export.file.state().at(revision))
     }
 
-    async fn export(&self, flags: &[String], timeline: Timeline) -> Result<(State, Exported)> {
+    async fn export(
+        &self,
+        backup: &Backup,
+        flags: &[String],
+        timeline: Timeline,
+    ) -> bulk::Result<(State, Exported)> {
         self.exports.borrow_mut().truncate(EXPORTS_MAX - 1);
-        let (file, exported) = self.backup()?.export(flags).await?;
+        let (file, exported) = backup.export(flags).await?;
         let requested = match timeline {
             Timeline::Unnamed => 0,
             Timeline::Named => exported.timeline,

@@ -18,6 +18,11 @@ use crate::{Error, Result};
 
 const INSTALL: &str = "install Balsa's etcdutl in the directory of etcdctl";
 
+// `etcdutl` has one exit code for all failures, so only these parts of its stderr tell this process the cause.
+const NOT_COVERED: &str = "does not cover";
+/// Precedes the flags that select the last state before a moment.
+const EARLIER_FLAGS: &str = "before it, use instead: ";
+
 /// A continuous backup, and how to get access.
 #[derive(Clone)]
 pub struct Backup {
@@ -149,8 +154,21 @@ async fn run<T: DeserializeOwned>(command: &mut Command, mut each: impl FnMut(T)
     } else if stderr.is_empty() {
         Err(Error::Failed(format!("the backup cannot be read: etcdutl has ended with {}", output.status)))
     } else {
-        Err(Error::Failed(stderr))
+        Err(parse_error(stderr))
     }
+}
+
+/// Converts the stderr of a failed `etcdutl`.
+fn parse_error(stderr: String) -> Error {
+    if !stderr.contains(NOT_COVERED) {
+        return Error::Failed(stderr);
+    }
+
+    let earlier_flags = stderr
+        .lines()
+        .find_map(|line| line.split_once(EARLIER_FLAGS))
+        .map(|(_, flags)| Vec::from_iter(flags.split(' ').map(str::to_owned)));
+    Error::NotCovered { text: stderr, earlier_flags }
 }
 
 /// Returns whether this is how the `etcdutl` of Go etcd refuses the arguments of `backup`.
