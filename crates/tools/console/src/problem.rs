@@ -74,6 +74,13 @@ impl Problem {
 }
 
 pub const AUTH_IS_OFF: &str = "Authentication is off in this cluster, so nobody can log in.";
+/// Part of the error that a member sends in that case.
+const AUTH_NOT_ENABLED: &str = "authentication is not enabled";
+
+/// Returns whether a member has refused a call because authentication is off.
+pub fn is_auth_off(error: &client::Error) -> bool {
+    matches!(error, client::Error::Server(status) if status.message().contains(AUTH_NOT_ENABLED))
+}
 
 /// Parts of the errors of etcd, with their explanations.
 const KNOWN: &[(&str, StatusCode, &str, &str)] = &[
@@ -95,12 +102,7 @@ const KNOWN: &[(&str, StatusCode, &str, &str)] = &[
         "The cluster requires a user.",
         "Restart the console with `--user`, or with `--cert` and `--key`.",
     ),
-    (
-        "authentication is not enabled",
-        StatusCode::UNAUTHORIZED,
-        AUTH_IS_OFF,
-        "Create users, and run `etcdctl auth enable`.",
-    ),
+    (AUTH_NOT_ENABLED, StatusCode::UNAUTHORIZED, AUTH_IS_OFF, "Create users, and run `etcdctl auth enable`."),
     (
         "authentication failed",
         StatusCode::UNAUTHORIZED,

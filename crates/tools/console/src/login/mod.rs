@@ -19,7 +19,7 @@ use self::attempts::{Attempts, Claim, LoginQueues};
 pub use self::visitor::Visitor;
 use crate::api::LoadSample;
 use crate::past::Past;
-use crate::problem::{AUTH_IS_OFF, Problem, Result};
+use crate::problem::{Problem, Result, is_auth_off};
 use crate::source::Cluster;
 
 const SESSIONS_MAX: usize = 256;
@@ -105,8 +105,10 @@ impl Sessions {
         }
 
         let permit = permit.await;
-        match self.cluster.client.log_in(name, password).await.map_err(Problem::from) {
-            Err(problem) if problem.is_rejection() && problem.problem != AUTH_IS_OFF => Err(wrong()),
+        let result = self.cluster.client.log_in(name, password).await;
+        let was_password_checked = !result.as_ref().is_err_and(is_auth_off);
+        match result.map_err(Problem::from) {
+            Err(problem) if problem.is_rejection() && was_password_checked => Err(wrong()),
             result => {
                 permit.excuse();
                 if let Some(claim) = &claim {
