@@ -316,14 +316,14 @@ impl WatchHub {
         error: Error,
         store: &crate::kv::Shared,
     ) -> Result<(), Error> {
-        let reason = match error {
-            Error::TooLong => TOO_LONG.into(),
-            _ if error.is_damage() => format!("{error}; {}", crate::DAMAGE_REMEDY).into(),
+        let kind = match error {
+            Error::TooLong => Kind::TooLong,
+            _ if error.is_damage() => Kind::Revoked(format!("{error}; {}", crate::DAMAGE_REMEDY).into()),
             _ => return Err(error),
         };
         store.record_damage(&error);
         if let Some(watcher) = self.remove(serial) {
-            self.push(watcher.stream, watcher.id, 0, Kind::Revoked(reason));
+            self.push(watcher.stream, watcher.id, 0, kind);
         }
         Ok(())
     }

@@ -57,6 +57,9 @@ pub enum Kind {
     Canceled,
     /// The watcher was canceled by the server, for example because of a revoked permission.
     Revoked(Cow<'static, str>),
+    /// The watcher was canceled because its next response does not fit into the memory. The client gets the reason
+    /// [`TOO_LONG`](super::TOO_LONG).
+    TooLong,
     /// The watcher was canceled because the next revision it needs has been compacted.
     Compacted {
         /// The oldest revision a new watcher can start at.

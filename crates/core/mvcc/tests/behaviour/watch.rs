@@ -102,6 +102,7 @@ fn format_output(output: &WatchOutput) -> String {
         Kind::Progress => "progress".to_owned(),
         Kind::Canceled => "canceled".to_owned(),
         Kind::Revoked(reason) => format!("revoked: {reason}"),
+        Kind::TooLong => "too long".to_owned(),
         Kind::Compacted { compact_revision } => format!("compacted {compact_revision}"),
     };
     format!("{}@{}:{what}", output.watch_id, output.revision)

@@ -72,6 +72,7 @@ impl Watches {
             Kind::Refused(Refusal::Other(reason)) | Kind::Revoked(reason) => {
                 Status::from_rpc_error(reason).code.name()
             }
+            Kind::TooLong => Code::ResourceExhausted.name(),
             Kind::Refused(Refusal::EmptyRange | Refusal::DuplicateId) => Code::InvalidArgument.name(),
             Kind::Refused(Refusal::NegativeStart) | Kind::Compacted { .. } => Code::OutOfRange.name(),
         };

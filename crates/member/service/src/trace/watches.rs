@@ -43,7 +43,7 @@ impl WatchSpans {
                     self.open.lock().insert(output.watch_id, (self.call.child(name, attributes), permit));
                 }
             }
-            Kind::Canceled | Kind::Revoked(_) | Kind::Compacted { .. } => {
+            Kind::Canceled | Kind::Revoked(_) | Kind::TooLong | Kind::Compacted { .. } => {
                 self.open.lock().remove(&output.watch_id);
             }
         }

@@ -63,7 +63,7 @@ fn only_the_watcher_whose_previous_values_cannot_fit_is_canceled() {
     w.catch_up();
     let outputs = w.poll();
     assert_eq!(event_counts(&outputs), [1]);
-    assert_eq!((outputs[3].watch_id, &outputs[3].kind), (0, &Kind::Revoked(mvcc::watch::TOO_LONG.into())));
+    assert_eq!((outputs[3].watch_id, &outputs[3].kind), (0, &Kind::TooLong));
 }
 
 #[test]
@@ -131,8 +131,7 @@ fn huge_delete_cancels_only_the_watcher_whose_events_cannot_fit() {
         w.catch_up();
         let outputs = w.poll();
         assert_eq!(event_counts(&outputs), [10]);
-        let too_long = Kind::Revoked(mvcc::watch::TOO_LONG.into());
-        let canceled = outputs.iter().filter(|output| output.kind == too_long);
+        let canceled = outputs.iter().filter(|output| output.kind == Kind::TooLong);
         assert_eq!(Vec::from_iter(canceled.map(|output| output.watch_id)), [1]);
     }
 }
@@ -204,8 +203,7 @@ fn too_wide_watchers_are_canceled_without_reading_their_events() {
     (0..100).for_each(|_| _ = w.add(from(3)));
 
     w.hub.catch_up_step(&w.store.reader(), 1000).unwrap();
-    let too_long = Kind::Revoked(mvcc::watch::TOO_LONG.into());
-    assert_eq!(w.poll().iter().filter(|output| output.kind == too_long).count(), 100);
+    assert_eq!(w.poll().iter().filter(|output| output.kind == Kind::TooLong).count(), 100);
 }
 
 #[test]

@@ -105,8 +105,11 @@ pub fn watch(call: Call, messages: Messages) -> impl FnMut(&mut Context<'_>) -> 
 }
 
 fn revocation(output: &WatchOutput) -> Option<Status> {
-    let Kind::Revoked(reason) = &output.kind else { return None };
-    Some(Status::from_rpc_error(reason))
+    match &output.kind {
+        Kind::Revoked(reason) => Some(Status::from_rpc_error(reason)),
+        Kind::TooLong => Some(Status::from_rpc_error(mvcc::watch::TOO_LONG)),
+        _ => None,
+    }
 }
 
 /// Reads the requests of a stream and triggers its periodic progress notifications. Returns when the stream must end.
@@ -238,7 +241,7 @@ fn encode_outputs(member: &Member, meter: &Meter, outputs: Vec<WatchOutput>, lim
                 meter.count_events(sent, responses);
             }
             Kind::Progress | Kind::Compacted { .. } => batches += responses,
-            Kind::Revoked(reason) if reason == mvcc::watch::TOO_LONG => {
+            Kind::TooLong => {
                 meter.report(engine::limits::RESPONSE_SIZE);
                 output.revision = member.store().kv().current_revision();
             }
@@ -296,11 +299,13 @@ fn encode(header: pb::ResponseHeader, output: WatchOutput, limit_bytes: usize, b
         Kind::Canceled => response.canceled = true,
         Kind::Revoked(reason) => {
             response.canceled = true;
-            if reason == mvcc::watch::TOO_LONG {
-                // etcd's Go client drops the reason. Only this field makes it report an error, so that its user reads again.
-                response.compact_revision = output.revision + 1;
-            }
             response.cancel_reason = reason.into_owned();
+        }
+        Kind::TooLong => {
+            response.canceled = true;
+            response.cancel_reason = mvcc::watch::TOO_LONG.to_owned();
+            // etcd's Go client drops the reason. Only this field makes it report an error, so that its user reads again.
+            response.compact_revision = output.revision + 1;
         }
         Kind::Compacted { compact_revision } => {
             response.canceled = true;
