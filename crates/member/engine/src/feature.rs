@@ -1,6 +1,7 @@
 //! The interface through which background features take part in the life of a member.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
@@ -48,7 +49,7 @@ pub trait Feature: Send + Sync {
     }
 
     /// Returns a reason for which `/health` must fail although the member serves.
-    fn problem(&self) -> Option<String> {
+    fn problem(&self) -> Option<HealthProblem> {
         None
     }
 
@@ -60,6 +61,21 @@ pub trait Feature: Send + Sync {
     /// Returns the feature's [`health_field`]. Must not block, or reveal keys, names or addresses.
     fn health(&self) -> Option<String> {
         None
+    }
+}
+
+/// A reason for which `/health` fails although the member serves.
+#[derive(Debug)]
+pub struct HealthProblem {
+    /// The name by which `/health?exclude=` ignores the problem.
+    pub name: &'static str,
+    /// What has happened, and what to do.
+    pub explanation: String,
+}
+
+impl fmt::Display for HealthProblem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.name, self.explanation)
     }
 }
 

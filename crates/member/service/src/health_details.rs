@@ -26,7 +26,9 @@ const RAFT_STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 pub async fn page_for_tools(member: &Member) -> String {
     let damage = check_data(member).err().map(|reason| format!("DAMAGED: {reason}"));
     let reason = damage
-        .or_else(|| member.features.iter().find_map(|feature| feature.problem()))
+        .or_else(|| {
+            member.features.iter().find_map(|feature| feature.problem()).map(|problem| problem.to_string())
+        })
         .or_else(|| degradation(member));
     page(member, reason.as_deref()).await
 }

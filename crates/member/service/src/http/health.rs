@@ -163,9 +163,9 @@ async fn unhealthy(member: &Arc<Member>, parameters: &Parameters) -> Option<Stri
         return Some(format!("DAMAGED: {reason}"));
     }
     if let Some(problem) = member.features.iter().find_map(|feature| feature.problem())
-        && !parameters.excludes(problem.split(':').next().unwrap_or_default())
+        && !parameters.excludes(problem.name)
     {
-        return Some(problem);
+        return Some(problem.to_string());
     }
 
     tokio::select! {
@@ -232,7 +232,7 @@ async fn check(member: &Arc<Member>, name: &str) -> Result<(), String> {
         "data_corruption" => {
             let unready = member.features.iter().find(|feature| feature.is_unready());
             if let Some(problem) = unready.and_then(|feature| feature.problem()) {
-                return Err(problem);
+                return Err(problem.to_string());
             }
             // A member with unreadable data still serves its other keys, so it stays ready unless a peer is intact.
             if member.database().is_wrong() || member.has_intact_peer() { check_data(member) } else { Ok(()) }

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use engine::Engine;
 use engine::copy::PinnedCopy;
-use engine::feature::{Feature, Route, health_field};
+use engine::feature::{Feature, HealthProblem, Route, health_field};
 use engine::metrics::Row;
 use engine::thread::background::WorkLimit;
 use futures_util::future::BoxFuture;
@@ -312,15 +312,17 @@ impl Feature for Integrity {
         !self.engine.config().members_file.is_empty() && self.has_conflict.load(Ordering::Relaxed)
     }
 
-    fn problem(&self) -> Option<String> {
+    fn problem(&self) -> Option<HealthProblem> {
         let log_status = self.engine.database().data_status().log_status;
         let name = self.engine.database().member_name();
         if log_status.loss.is_some() {
-            return Some(format!("LOST ENTRIES: {}", replica::Finding::LostEntries.explain(name)));
+            let explanation = replica::Finding::LostEntries.explain(name);
+            return Some(HealthProblem { name: "LOST ENTRIES", explanation });
         }
-        self.has_conflict
-            .load(Ordering::Relaxed)
-            .then(|| format!("CONFLICT: {}", replica::Finding::Conflict.explain(name)))
+        self.has_conflict.load(Ordering::Relaxed).then(|| HealthProblem {
+            name: "CONFLICT",
+            explanation: replica::Finding::Conflict.explain(name),
+        })
     }
 
     fn health(&self) -> Option<String> {
