@@ -315,7 +315,7 @@ impl Life {
         for peer in peers {
             let mut is_done = false;
             while !is_done {
-                is_done = peer.has_connected() || peer.problem() == Some(link::Problem::Refused.name());
+                is_done = peer.has_connected() || peer.problem() == Some(link::Problem::Refused);
                 // The last pause lets the response reach the peer.
                 tokio::time::sleep(CONNECT_POLL_INTERVAL).await;
             }

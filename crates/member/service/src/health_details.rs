@@ -149,7 +149,7 @@ fn peers(member: &Member, status: Option<&node::Status>) -> Vec<Peer> {
             .peers()
             .get(MemberId(id))
             .and_then(|peer| peer.problem())
-            .map(String::from)
+            .map(|problem| problem.name().to_owned())
             .filter(|_| !member.leadership().has_leader()),
         tls_failure: member.peers().get(MemberId(id)).and_then(|peer| peer.tls_failure()),
     };

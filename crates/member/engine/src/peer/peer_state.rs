@@ -174,9 +174,9 @@ impl Peer {
         self.problem().is_none().then_some(url)
     }
 
-    /// Returns `refused`, `unreachable`, `certificate` or `rejected` if there is no stream from the member.
-    pub fn problem(&self) -> Option<&'static str> {
-        self.link.lock().contact.problem().map(Problem::name)
+    /// Returns why there is no stream from the member, if there is none.
+    pub fn problem(&self) -> Option<Problem> {
+        self.link.lock().contact.problem()
     }
 
     /// Returns why this member cannot connect to the peer, if TLS is the cause.
