@@ -3,6 +3,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::endpoint::Endpoint;
+
 /// Settings of a [`crate::Client`]. The defaults are those of etcdctl.
 #[derive(Clone)]
 pub struct Options {
@@ -129,6 +131,37 @@ impl Default for Options {
 impl fmt::Debug for Options {
     /// Does not print passwords and tokens.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Options").field("endpoints", &self.endpoints).finish_non_exhaustive()
+        let endpoints = Vec::from_iter(self.endpoints.iter().map(|endpoint| without_credentials(endpoint)));
+        f.debug_struct("Options").field("endpoints", &endpoints).finish_non_exhaustive()
+    }
+}
+
+/// Returns an endpoint without the `user:password@` before its host.
+fn without_credentials(endpoint: &str) -> String {
+    let is_socket = Endpoint::parse(endpoint).socket_path().is_some();
+    match endpoint.rsplit_once('@') {
+        Some((before, host)) if !is_socket => match before.split_once("://") {
+            Some((scheme, _)) => format!("{scheme}://{host}"),
+            None => host.to_owned(),
+        },
+        _ => endpoint.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn debug_shows_no_password_or_token() {
+        let options = Options {
+            user: Some(("alice".into(), "s3cret".into())),
+            token: Some("s3cret".into()),
+            ..Options::new(["https://alice:s3/c@ret@a:1", "alice:s3cret@b:2", "c:3", "unix:///run/etcd@d"])
+        };
+        assert_eq!(
+            format!("{options:?}"),
+            r#"Options { endpoints: ["https://a:1", "b:2", "c:3", "unix:///run/etcd@d"], .. }"#
+        );
     }
 }

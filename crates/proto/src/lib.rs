@@ -13,6 +13,7 @@ pub mod lenient;
 pub mod methods;
 #[doc(hidden)]
 pub mod refusal;
+mod secrets;
 
 pub mod authpb {
     include!("gen/authpb.rs");

@@ -1,5 +1,6 @@
 //! Result of applying an entry: the response and the changes that other parts of the server must process.
 
+use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -178,7 +179,7 @@ pub enum LeaseChange {
 }
 
 /// Token change for the server's token store.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub enum TokenChange {
     /// A user authenticated. `token` is empty for JWT.
     Granted {
@@ -194,6 +195,21 @@ pub enum TokenChange {
     },
     /// Auth was disabled. No token is valid any longer.
     AllInvalidated,
+}
+
+/// Omits the token.
+impl fmt::Debug for TokenChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            TokenChange::Granted { user, .. } => {
+                f.debug_struct("Granted").field("user", user).finish_non_exhaustive()
+            }
+            TokenChange::UserInvalidated { user } => {
+                f.debug_struct("UserInvalidated").field("user", user).finish()
+            }
+            TokenChange::AllInvalidated => f.write_str("AllInvalidated"),
+        }
+    }
 }
 
 /// Result of [`crate::Store::apply_conf_change`].
@@ -246,4 +262,15 @@ pub struct RevokedKeys {
 impl RevokedKeys {
     /// See [`RevokedKeys::sample`].
     pub const SAMPLE_BYTES: usize = 64 << 10;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn debug_shows_no_token() {
+        let change = TokenChange::Granted { user: "alice".into(), token: "s3cret".into() };
+        assert_eq!(format!("{change:?}"), r#"Granted { user: "alice", .. }"#);
+    }
 }

@@ -3,6 +3,16 @@ use std::path::{Path, PathBuf};
 
 use protox::prost_reflect::prost::Message as _;
 
+/// The messages that hold a password or a token. `crates/proto/src/secrets.rs` implements their `Debug`.
+const WITH_SECRETS: [&str; 6] = [
+    ".authpb.User",
+    ".etcdserverpb.AuthenticateRequest",
+    ".etcdserverpb.AuthenticateResponse",
+    ".etcdserverpb.AuthUserAddRequest",
+    ".etcdserverpb.AuthUserChangePasswordRequest",
+    ".etcdserverpb.InternalAuthenticateRequest",
+];
+
 /// Generates the code in the source tree.
 pub fn run() -> Result<(), Box<dyn std::error::Error>> {
     let proto = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../proto");
@@ -17,7 +27,7 @@ pub fn generate(sources: &Path, out: &Path) -> Result<(), Box<dyn std::error::Er
     files.sort();
     let descriptors = protox::compile(&files, [sources])?;
     let mut config = prost_build::Config::new();
-    config.bytes(["."]).enable_type_names();
+    config.bytes(["."]).enable_type_names().skip_debug(WITH_SECRETS);
     std::fs::create_dir_all(out)?;
     std::fs::write(out.join("schema.rs"), schema(&descriptors.file)?)?;
     std::fs::write(out.join("methods.rs"), methods(&descriptors.file))?;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::response_op::Response as OpResponse;
 use proto::mvccpb::KeyValue;
-use store::{ConfChangeOutcome, Members, Outcome, Response};
+use store::{ConfChangeOutcome, Members, Outcome, Response, TokenChange};
 
 pub fn outcome(outcome: &Outcome) -> Vec<String> {
     let mut lines = match &outcome.result {
@@ -16,7 +16,7 @@ pub fn outcome(outcome: &Outcome) -> Vec<String> {
         lines.push(format!("events {}: {}", batch.revision, events.collect::<Vec<_>>().join(", ")));
     }
     lines.extend(outcome.leases.iter().map(|change| format!("{change:?}")));
-    lines.extend(outcome.tokens.iter().map(|change| format!("{change:?}")));
+    lines.extend(outcome.tokens.iter().map(token_change));
     let notes = [
         (outcome.wants_nospace_alarm, "wants alarm NOSPACE"),
         (outcome.alarms_changed, "alarms changed"),
@@ -28,6 +28,14 @@ pub fn outcome(outcome: &Outcome) -> Vec<String> {
     lines.extend(notes.iter().filter(|(is_set, _)| *is_set).map(|(_, note)| (*note).to_owned()));
     lines.extend(outcome.cluster_version.map(|v| format!("cluster version {v}")));
     lines
+}
+
+/// Formats a change with its token, which `Debug` omits.
+fn token_change(change: &TokenChange) -> String {
+    match change {
+        TokenChange::Granted { user, token } => format!("Granted {{ user: {user:?}, token: {token:?} }}"),
+        other => format!("{other:?}"),
+    }
 }
 
 fn response(response: &Response) -> Vec<String> {

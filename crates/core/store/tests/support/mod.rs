@@ -138,7 +138,9 @@ pub fn visible_state(store: &Store) -> String {
             // The shape of a map depends on the order of its changes.
             let auth = reader.auth();
             let (users, roles) = (Vec::from_iter(&auth.users), Vec::from_iter(&auth.roles));
-            format!("{} {} {users:?} {roles:?}", auth.enabled, auth.revision)
+            // The `Debug` of a user omits the password.
+            let passwords = Vec::from_iter(users.iter().map(|(_, user)| &user.record.password));
+            format!("{} {} {users:?} {passwords:?} {roles:?}", auth.enabled, auth.revision)
         },
         reader.members(),
         reader.alarms(),
