@@ -89,7 +89,7 @@ pub async fn connect_bulk(mut options: Options, flags: &Flags) -> Result<Client,
 pub fn connection_failure(error: Error) -> Failure {
     match error {
         Error::Files(error) => Failure::from(error).with_code(code::BAD_ARGS),
-        error => Failure::new(code::CONNECTION, error),
+        error => Failure::from(error).with_code(code::CONNECTION),
     }
 }
 

@@ -14,6 +14,9 @@ use crate::failure::{Failure, code};
 /// Time without a connection after which a command reports what it waits for. The default timeout is shorter.
 const NOTICE_DELAY: Duration = Duration::from_secs(6);
 
+/// The text with which Go etcd passes on a timeout of its own, also under another code than `DeadlineExceeded`.
+pub const GO_TIMEOUT: &str = "context deadline exceeded";
+
 /// The connections to `--endpoints`.
 pub static CLUSTER: Tracker = Tracker::new("--endpoints");
 /// The connection to the destination of `make-mirror`.
@@ -57,7 +60,7 @@ pub fn enable() {
 pub fn explain(failure: &Failure) -> Vec<String> {
     let error = failure.text.as_deref().unwrap_or_default();
     let causes = [CLUSTER.causes(error), DESTINATION.causes(error)].concat();
-    if !causes.is_empty() || !error.contains(&Error::Deadline.to_string()) {
+    if !causes.is_empty() || !has_timed_out(failure) {
         return causes;
     }
 
@@ -67,6 +70,20 @@ pub fn explain(failure: &Failure) -> Vec<String> {
     let state = CLUSTER.state();
     let connected = state.links.iter().filter(|(_, link)| **link == Link::Connected);
     connected.map(|(url, _)| cause_line(&cause::slow_request(url, flag))).collect()
+}
+
+/// Returns whether the source of `failure` is a call that has timed out.
+fn has_timed_out(failure: &Failure) -> bool {
+    let error = match failure.cause::<bulk::Error>() {
+        Some(bulk::Error::Cluster(error)) => Some(error),
+        _ => failure.cause::<Error>(),
+    };
+    match error {
+        Some(Error::Deadline) => true,
+        Some(Error::Server(status)) => status.message().contains(GO_TIMEOUT),
+        Some(Error::WatchRefused(reason)) => reason.contains(GO_TIMEOUT),
+        _ => false,
+    }
 }
 
 impl Tracker {

@@ -64,7 +64,7 @@ pub async fn endpoints(call: &Call, session: &Session) -> Result<Vec<String>, Fa
     let members =
         session.client.member_list(MemberListRequest { linearizable: true }).await.map_err(|error| {
             let text = format!("failed to fetch endpoints from etcd cluster member list: {error}");
-            Failure::new(code::GENERAL, text)
+            Failure::new(code::GENERAL, text).with_source(error)
         })?;
     Ok(members.members.into_iter().flat_map(|member| member.client_ur_ls).collect())
 }

@@ -72,8 +72,9 @@ async fn grant(mut call: Call) -> Result<(), Failure> {
 
     let session = call.session().await?;
     let granted = session.client.lease_grant(LeaseGrantRequest { ttl, id: 0 }).await;
-    let response =
-        granted.map_err(|error| Failure::new(code::GENERAL, format!("failed to grant lease ({error})")))?;
+    let response = granted.map_err(|error| {
+        Failure::new(code::GENERAL, format!("failed to grant lease ({error})")).with_source(error)
+    })?;
     session.show(&Output::LeaseGrant(&response))
 }
 
@@ -81,8 +82,9 @@ async fn revoke(mut call: Call) -> Result<(), Failure> {
     let id = lease_id_arg(&call, "lease revoke command needs 1 argument")?;
     let session = call.session().await?;
     let revoked = session.client.lease_revoke(LeaseRevokeRequest { id }).await;
-    let response =
-        revoked.map_err(|error| Failure::new(code::GENERAL, format!("failed to revoke lease ({error})")))?;
+    let response = revoked.map_err(|error| {
+        Failure::new(code::GENERAL, format!("failed to revoke lease ({error})")).with_source(error)
+    })?;
     session.show(&Output::LeaseRevoke { id, response: &response })
 }
 

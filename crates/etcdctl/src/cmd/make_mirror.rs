@@ -198,7 +198,7 @@ impl Mirror {
                 return Err(Stop::Compacted);
             }
             if response.canceled {
-                return Err(Stop::Failed(Failure::new(code::GENERAL, response.cancel_reason)));
+                return Err(Stop::Failed(client::Error::WatchRefused(response.cancel_reason).into()));
             }
             if response.events.is_empty() {
                 // A progress notification follows all changes up to its revision.

@@ -106,11 +106,11 @@ async fn save(mut call: Call) -> Result<(), Failure> {
     let fetched = match limit {
         Some(limit) => tokio::time::timeout(limit, fetching)
             .await
-            .unwrap_or_else(|_| Err(client::Error::Deadline.to_string())),
+            .unwrap_or_else(|_| Err(client::Error::Deadline.into())),
         None => fetching.await,
     };
 
-    let version = fetched.map_err(|text| Failure::new(code::INTERRUPTED, text))?;
+    let version = fetched.map_err(|failure| failure.with_code(code::INTERRUPTED))?;
     if path == STDOUT {
         return Ok(());
     }
@@ -160,11 +160,11 @@ async fn check_health(member: &Client) -> Result<(), String> {
 
 /// Downloads the snapshot to `<path>.part`, verifies and syncs the file, and renames it. Returns the storage version of
 /// the server.
-async fn fetch(client: &Client, new: NewFile, path: &str) -> Result<String, String> {
+async fn fetch(client: &Client, new: NewFile, path: &str) -> Result<String, Failure> {
     info(None, "created temporary db file", &[("path", new.part())]);
     let file = Writer::open(Path::new(new.part())).map_err(write_error)?;
     let version = download(client, Output::File(file)).await?;
-    new.save()?;
+    new.save().map_err(|text| Failure::new(code::INTERRUPTED, text))?;
     info(None, "saved", &[("path", path)]);
     Ok(version)
 }
@@ -194,23 +194,23 @@ impl Output {
     }
 }
 
-fn write_error(error: io::Error) -> String {
-    format!("could not write the snapshot ({})", golang::io_error(&error))
+fn write_error(error: io::Error) -> Failure {
+    Failure::new(code::INTERRUPTED, format!("could not write the snapshot ({})", golang::io_error(&error)))
 }
 
 /// Writes the snapshot and verifies it. Returns the storage version of the server.
-async fn download(client: &Client, mut output: Output) -> Result<String, String> {
+async fn download(client: &Client, mut output: Output) -> Result<String, Failure> {
     let endpoint = client.endpoints().first().map_or("", String::as_str);
     let start = Instant::now();
     let mut hash = SnapshotHash::default();
-    let mut incoming = client.snapshot().await.map_err(|error| error.to_string())?;
+    let mut incoming = client.snapshot().await?;
     info(Some("client"), "opened snapshot stream; downloading", &[]);
     info(None, "fetching snapshot", &[("endpoint", endpoint)]);
 
     let mut size = 0;
     let mut version = String::new();
     let mut progress = None;
-    while let Some(piece) = incoming.next().await.map_err(|error| error.to_string())? {
+    while let Some(piece) = incoming.next().await? {
         let len = piece.blob.len() as u64;
         progress
             .get_or_insert_with(|| {
@@ -225,7 +225,7 @@ async fn download(client: &Client, mut output: Output) -> Result<String, String>
     drop(progress);
     info(Some("client"), "completed snapshot read; closing", &[]);
     output.finish().map_err(write_error)?;
-    hash.check().map_err(|failure| failure.text.unwrap_or_default())?;
+    hash.check().map_err(|failure| Failure::new(code::INTERRUPTED, failure.text.unwrap_or_default()))?;
 
     let size = golang::size(size);
     let took = golang::duration(start.elapsed());

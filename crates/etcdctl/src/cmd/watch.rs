@@ -154,7 +154,7 @@ async fn follow(mut watcher: Watcher, style: Style, command: &[Bytes]) -> Result
             Err(Error::WatchRefused(reason)) => {
                 (WatchResponse { canceled: true, ..WatchResponse::default() }, Some(reason))
             }
-            Err(error) => return Err(Failure::new(code::GENERAL, error)),
+            Err(error) => return Err(error.into()),
         };
 
         if let Some(reason) = &reason {

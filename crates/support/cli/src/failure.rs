@@ -60,6 +60,12 @@ impl Failure {
         Failure { hint: Some(hint), ..self }
     }
 
+    /// Returns the same failure with the error that its text quotes.
+    #[must_use]
+    pub fn with_source(self, error: impl Error + Send + Sync + 'static) -> Failure {
+        Failure { source: Some(Box::new(error)), ..self }
+    }
+
     /// Returns the first error of type `E` among the causes.
     pub fn cause<E: Error + 'static>(&self) -> Option<&E> {
         let first: &(dyn Error + 'static) = self.source.as_deref()?;
@@ -83,7 +89,6 @@ impl Failure {
 
 impl<E: Error + Send + Sync + 'static> From<E> for Failure {
     fn from(error: E) -> Failure {
-        let failure = Failure::new(code::GENERAL, &error);
-        Failure { source: Some(Box::new(error)), ..failure }
+        Failure::new(code::GENERAL, &error).with_source(error)
     }
 }

@@ -318,5 +318,5 @@ pub fn explain(error: Error) -> Failure {
         }
         _ => return error.into(),
     };
-    Failure::new(code::GENERAL, format!("{error}; {advice}"))
+    Failure::new(code::GENERAL, format!("{error}; {advice}")).with_source(error)
 }

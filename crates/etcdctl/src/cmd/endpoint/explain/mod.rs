@@ -45,7 +45,7 @@ pub async fn run(mut call: Call) -> Result<(), Failure> {
         ));
     }
 
-    let mut report = compare_with_retries(&members, revision).await.map_err(failure)?;
+    let mut report = compare_with_retries(&members, revision).await.map_err(incomplete)?;
     report.problems.extend(unreachable);
     report.learners = members.learners().await;
 
@@ -67,6 +67,16 @@ pub async fn run(mut call: Call) -> Result<(), Failure> {
         ))
     } else {
         Err(failure("the comparison is incomplete; correct the reported problems, and try again"))
+    }
+}
+
+/// Returns the failure for a problem that has ended the comparison.
+fn incomplete(problem: Problem) -> Failure {
+    match &problem {
+        Problem::Member { reason, .. } if reason.contains(crate::connections::GO_TIMEOUT) => {
+            failure(&problem).with_source(client::Error::Deadline)
+        }
+        _ => failure(&problem),
     }
 }
 
