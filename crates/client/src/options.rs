@@ -55,6 +55,16 @@ pub struct FailedAttempt<'a> {
     pub attempt: usize,
     /// `rpc error: code = X desc = Y`
     pub error: &'a str,
+    /// The code and the message that `error` consists of.
+    pub status: &'a tonic::Status,
+}
+
+impl FailedAttempt<'_> {
+    /// Returns the message of the error if its code is `Unavailable`.
+    #[must_use]
+    pub fn unavailable_reason(&self) -> Option<&str> {
+        (self.status.code() == tonic::Code::Unavailable).then(|| self.status.message())
+    }
 }
 
 /// Callback for changes of the connection to an endpoint.

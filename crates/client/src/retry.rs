@@ -176,7 +176,7 @@ impl Client {
         if let Some(callback) = &self.options.on_failed_attempt {
             let endpoint = self.balancer.first_address();
             let error = &error::rpc_error_text(status);
-            callback(&FailedAttempt { endpoint, peer, method, attempt, error });
+            callback(&FailedAttempt { endpoint, peer, method, attempt, error, status });
         }
     }
 

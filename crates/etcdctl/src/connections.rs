@@ -190,7 +190,7 @@ impl Tracker {
     /// the call may be retried for long. The command reports all other errors when it ends.
     pub fn warn_once(&self, failed: &FailedAttempt<'_>) {
         let Some(peer) = failed.peer else { return };
-        let Some(reason) = failed.error.strip_prefix("rpc error: code = Unavailable desc = ") else { return };
+        let Some(reason) = failed.unavailable_reason() else { return };
         let warning = printable(&format!(
             "Warning: {peer} cannot serve the request: {reason}; if this lasts, run 'etcdctl diagnostic'"
         ));
