@@ -147,7 +147,7 @@ impl World {
         let own = &self.fleet.hosts[&host];
         let first = self.members[&1].identity;
         match action {
-            Action::Wait(_) => Ok(Phase::Sleeping),
+            Action::Wait(_) | Action::WaitAndShowError(_) => Ok(Phase::Sleeping),
             Action::Begin if !own.has_data => {
                 let has_met_cluster =
                     situation.answers.running().any(|(_, running)| !running.members.is_empty());
