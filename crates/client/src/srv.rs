@@ -42,21 +42,16 @@ pub fn service_name(service: &str, name: &str) -> String {
 }
 
 #[cfg(test)]
-#[allow(dead_code, reason = "shared with the tests of the server")]
-#[path = "../../server/tests/harness/name_server.rs"]
-mod name_server;
-
-#[cfg(test)]
 mod tests {
     use super::*;
-    use name_server::{NameServer, srv};
+    use fixtures::name_server::{NameServer, srv};
 
     #[tokio::test]
     async fn domain_and_targets_may_contain_underscores() {
         let mut record = srv("etcd-client", 0, "etcd_1.my_net.test.", 2379);
-        record.name = name_server::name("_etcd-client._tcp.my_net.test.");
+        record.name = fixtures::name_server::name("_etcd-client._tcp.my_net.test.");
         let server = NameServer::start(([127, 0, 0, 1], 0).into(), vec![record]).unwrap();
-        let found = lookup_endpoints(&name_server::resolver(&server), "my_net.test", "").await;
+        let found = lookup_endpoints(&fixtures::name_server::resolver(&server), "my_net.test", "").await;
         assert_eq!(found.unwrap(), ["http://etcd_1.my_net.test:2379"]);
     }
 
@@ -69,7 +64,7 @@ mod tests {
             srv("etcd-client-blue", 0, "m3.example.com.", 2379),
         ];
         let server = NameServer::start(([127, 0, 0, 1], 0).into(), zone).unwrap();
-        let resolver = name_server::resolver(&server);
+        let resolver = fixtures::name_server::resolver(&server);
         let all =
             ["https://m2.example.com:2379", "https://m1.example.com:2379", "http://m1.example.com:2379"];
         assert_eq!(lookup_endpoints(&resolver, "example.com", "").await.unwrap(), all);

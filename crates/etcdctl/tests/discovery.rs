@@ -1,16 +1,12 @@
 //! `--discovery-srv`, with a DNS server that only the tested programs use.
 #![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
-#[allow(dead_code, reason = "shared with the tests of the server")]
-#[path = "../../server/tests/harness/name_server.rs"]
-mod name_server;
-
 use std::net::SocketAddr;
 use std::path::Path;
 
 use cluster::namespace::Namespace;
 use cluster::{Cluster, Setup, process, reference};
-use name_server::{NameServer, host, srv};
+use fixtures::name_server::{NameServer, host, srv};
 
 /// Starts a DNS server for a member with this client port, and a namespace in which programs use it. The server uses
 /// port 53, because `resolv.conf` cannot contain a port.

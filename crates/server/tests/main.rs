@@ -4,6 +4,5 @@ mod budgets;
 mod cluster;
 mod compat;
 mod gateway;
-mod harness;
 mod member;
 mod proxy;

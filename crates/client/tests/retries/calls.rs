@@ -9,7 +9,7 @@ use proto::etcdserverpb::*;
 use tokio::net::TcpListener;
 use tonic::Code;
 
-use super::script::*;
+use fixtures::scripted_server::*;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 

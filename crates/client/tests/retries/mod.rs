@@ -2,7 +2,6 @@
 #![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 mod calls;
-mod script;
 
 use std::sync::{Arc, Mutex};
 
@@ -10,7 +9,7 @@ use client::{Client, Options};
 use tokio::net::TcpSocket;
 
 use calls::{call, connect};
-use script::{Reply, Script, Server, serve};
+use fixtures::scripted_server::{Reply, Script, Server, serve};
 
 /// Returns a client that connects directly to the endpoints.
 async fn reach(options: Options) -> Box<Client> {

@@ -2,8 +2,6 @@
 //! malformed entries do not cause a panic.
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
-#[path = "../../../proto/tests/mutate/mod.rs"]
-mod mutate;
 use crate::support;
 
 use bytes::Bytes;
@@ -214,8 +212,13 @@ fn mutated_log(random: &mut Rng, len: u64) -> Vec<LogEntry> {
             LogEntry::Conf(change) => change.encode_to_vec().into(),
         };
         let count = random.u64(..4);
-        let data =
-            mutate::mutate_message(&mut || random.u64(..), &encoded, count, mutate::Change::Encoding).into();
+        let data = fixtures::mutate::mutate_message(
+            &mut || random.u64(..),
+            &encoded,
+            count,
+            fixtures::mutate::Change::Encoding,
+        )
+        .into();
         log.push(match proto::lenient::decode(Bytes::clone(&data)) {
             Ok(change) if random.u64(..20) == 0 => LogEntry::Conf(change),
             _ => LogEntry::Normal(data),
@@ -267,8 +270,8 @@ fn nested_txn_entry(levels: usize) -> Bytes {
     let header = pb::RequestHeader { id: 7, ..Default::default() }.encode_to_vec();
     let mut entry = Vec::new();
     // In `InternalRaftRequest`, field 6 is `txn` and field 100 is `header`.
-    mutate::put_bytes(&mut entry, 6, &mutate::nested_txn(levels, &put));
-    mutate::put_bytes(&mut entry, 100, &header);
+    fixtures::mutate::put_bytes(&mut entry, 6, &fixtures::mutate::nested_txn(levels, &put));
+    fixtures::mutate::put_bytes(&mut entry, 100, &header);
     entry.into()
 }
 

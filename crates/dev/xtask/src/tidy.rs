@@ -35,6 +35,9 @@ const MEMBER_LAYERS: &[&[&str]] = &[
     &["end", "host", "json", "limits", "metrics", "status", "version"],
 ];
 
+/// Crates that only tests use. The rules for tests apply to them.
+const TEST_SUPPORT: &[&str] = &["fixtures", "harness"];
+
 /// Crates in which `async` is allowed.
 const ASYNC: &[&str] = &[
     "introspect",
@@ -316,7 +319,7 @@ fn source(name: &str, text: &str, found: &mut Vec<String>) -> Vec<CodePath> {
     };
     let code = paths::paths(tokens);
     let mut report = |path: &CodePath, what: &str| found.push(format!("{name}:{}: {what}", path.line));
-    let is_test_file = name.contains("/tests/");
+    let is_test_file = name.contains("/tests/") || TEST_SUPPORT.contains(&krate);
     for path in &code {
         let has = |name: &str| path.names.iter().any(|n| n == name);
         let is_test = is_test_file || path.is_test;

@@ -129,18 +129,14 @@ async fn addresses(resolver: &Resolver, host: &str, port: &str) -> Result<Vec<So
 }
 
 #[cfg(test)]
-#[path = "../../../server/tests/harness/name_server.rs"]
-mod name_server;
-
-#[cfg(test)]
 mod tests {
     use super::*;
+    use fixtures::name_server::{NameServer, name, resolver, srv};
     use hickory_proto::rr::rdata::SRV;
     use hickory_proto::rr::{Name, RData, Record};
-    use name_server::{NameServer, name, resolver, srv};
 
     fn host(text: &str, last: u8) -> Record {
-        name_server::host(text, [10, 0, 0, last])
+        fixtures::name_server::host(text, [10, 0, 0, last])
     }
 
     /// Three hosts; the first two are members of a cluster over plain HTTP.

@@ -6,11 +6,11 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use crate::harness::cluster::Cluster;
-use crate::harness::latency_probe::{assert_served_during, assert_served_within};
-use crate::harness::server::eventually;
-use crate::harness::{Member, Ports, balsa, free_port, http_get};
 use bytes::{BufMut, Bytes, BytesMut};
+use harness::cluster::Cluster;
+use harness::latency_probe::{assert_served_during, assert_served_within};
+use harness::server::eventually;
+use harness::{Member, Ports, balsa, free_port, http_get};
 use http2::PREFACE;
 use http2::hpack::put_literal;
 use prost::Message as _;

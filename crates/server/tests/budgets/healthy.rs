@@ -6,7 +6,7 @@ use etcd_client::{
 };
 use futures_util::future::join_all;
 
-use crate::harness::server::{Server, eventually_async};
+use harness::server::{Server, eventually_async};
 
 const SMALL: (&str, &str) = ("memory-limit-bytes", "268435456");
 const MIB: usize = 1 << 20;
@@ -121,8 +121,7 @@ async fn balsas_client_keeps_its_connection_behind_many_small_unread_responses()
     const WATCHERS: usize = 100;
     const PUTS: usize = 400;
     let (_dir, server, _) = start(&[("unsafe-no-fsync", "true")]).await;
-    let client =
-        client::Client::connect(crate::harness::client_options(&server.ports.endpoint())).await.unwrap();
+    let client = client::Client::connect(harness::client_options(&server.ports.endpoint())).await.unwrap();
     let put = async || client.put(pb::PutRequest { key: "k".into(), ..Default::default() }).await.unwrap();
     put().await;
     let mut watchers = Vec::new();

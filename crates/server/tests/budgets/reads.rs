@@ -5,12 +5,12 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use crate::harness::WAIT_MAX;
-use crate::harness::latency_probe::{Baseline, assert_served_during, assert_served_within};
-use crate::harness::server::{Server, eventually};
 use bytes::{BufMut, Bytes, BytesMut};
 use etcd_client::{Client, CompactionOptions, Txn, TxnOp};
 use h2::client::{ResponseFuture, SendRequest};
+use harness::WAIT_MAX;
+use harness::latency_probe::{Baseline, assert_served_during, assert_served_within};
+use harness::server::{Server, eventually};
 use http::Request;
 use prost::Message;
 use proto::etcdserverpb as pb;
@@ -167,8 +167,7 @@ async fn fill(client: &mut Client, keys: usize) {
 #[tokio::test]
 async fn long_reads_do_not_delay_other_requests() {
     let (_dir, server) = start(&[]);
-    fill(&mut client(&server).await, if crate::harness::long_tests_enabled() { 300_000 } else { 30_000 })
-        .await;
+    fill(&mut client(&server).await, if harness::long_tests_enabled() { 300_000 } else { 30_000 }).await;
     let by_version = pb::RangeRequest {
         sort_target: SortTarget::Version.into(),
         sort_order: SortOrder::Descend.into(),
@@ -208,7 +207,7 @@ async fn long_reads_do_not_delay_other_requests() {
 async fn locks_and_campaigns_below_many_keys_do_not_delay_other_requests() {
     let (_dir, server) = start(&[]);
     let mut client = client(&server).await;
-    fill(&mut client, if crate::harness::long_tests_enabled() { 300_000 } else { 30_000 }).await;
+    fill(&mut client, if harness::long_tests_enabled() { 300_000 } else { 30_000 }).await;
     let port = server.ports.client;
     assert_served_during(port, async || {
         let mut connections = Vec::new();

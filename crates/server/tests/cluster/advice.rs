@@ -4,10 +4,10 @@
 use cluster::{free_port, process};
 
 use super::repair::{damage_value, restart_falsified, start, wait_state, with_lagging_member};
-use crate::harness::cluster::Cluster;
-use crate::harness::proxy::Proxy;
-use crate::harness::server::eventually;
-use crate::harness::{balsa, etcdctl, go_etcd, run};
+use harness::cluster::Cluster;
+use harness::proxy::Proxy;
+use harness::server::eventually;
+use harness::{balsa, etcdctl, go_etcd, run};
 
 const VALUE: &str = "a value that will be damaged";
 

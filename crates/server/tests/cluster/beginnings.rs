@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use crate::harness::cluster::Cluster;
-use crate::harness::{balsa, etcdctl, run};
+use harness::cluster::Cluster;
+use harness::{balsa, etcdctl, run};
 
 /// Returns members that have not started, and a snapshot in which `owner` is `alice`.
 fn with_snapshot(count: usize) -> (Cluster, String) {
@@ -102,9 +102,7 @@ fn cluster_is_recreated_one_member_at_a_time_while_its_old_members_run() {
         fs::remove_dir_all(&cluster.members[at].data_dir).expect("a data directory");
         cluster.members[at].flags.push("--initial-cluster-token=second".into());
         cluster.spawn(at);
-        crate::harness::server::eventually("the member bootstraps", || {
-            cluster.members[at].wal_path().exists()
-        });
+        harness::server::eventually("the member bootstraps", || cluster.members[at].wal_path().exists());
     }
     (0..3).for_each(|at| cluster.wait(at));
     assert_eq!(owner(&cluster, 2), "");

@@ -3,11 +3,11 @@
 use std::path::Path;
 
 use crate::cluster::tls::peer_flags;
-use crate::harness::cluster::Cluster;
-use crate::harness::namespace::Namespace;
-use crate::harness::pki::{Identity, TestCa, Usage};
-use crate::harness::server::eventually;
-use crate::harness::{Member, Ports, free_port, run, servers_3_7};
+use harness::cluster::Cluster;
+use harness::namespace::Namespace;
+use harness::pki::{Identity, TestCa, Usage};
+use harness::server::eventually;
+use harness::{Member, Ports, free_port, run, servers_3_7};
 
 /// A member with a port that requires client certificates.
 struct Listener {
@@ -143,6 +143,6 @@ fn members_with_unusual_names_need_no_name_server() {
         (0..3).for_each(|at| cluster.wait(at));
         // An endpoint without a host is on this machine.
         let endpoint = format!("--endpoints=:{}", cluster.members[0].ports.client);
-        assert_eq!(run(crate::harness::etcdctl(), &[&endpoint, "put", "k", "v"], "").out, b"OK\n");
+        assert_eq!(run(harness::etcdctl(), &[&endpoint, "put", "k", "v"], "").out, b"OK\n");
     }
 }

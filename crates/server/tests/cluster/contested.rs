@@ -3,10 +3,10 @@
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request as Op;
 
-use crate::harness::cluster::Cluster;
-use crate::harness::grpc::Connection;
-use crate::harness::server::eventually;
-use crate::harness::{balsa, client_runtime, etcdctl, go_etcd_3_5_1, run};
+use harness::cluster::Cluster;
+use harness::grpc::Connection;
+use harness::server::eventually;
+use harness::{balsa, client_runtime, etcdctl, go_etcd_3_5_1, run};
 
 const BALSA: usize = 2;
 

@@ -5,9 +5,9 @@ use std::path::Path;
 
 use cluster::http::Request;
 
-use crate::harness::cluster::Cluster;
-use crate::harness::server::eventually;
-use crate::harness::{balsa, go_etcd_3_5_1, run};
+use harness::cluster::Cluster;
+use harness::server::eventually;
+use harness::{balsa, go_etcd_3_5_1, run};
 
 /// Adds a voter as kubeadm does.
 pub(super) fn join(cluster: &mut Cluster, binary: &Path, flags: &[&str]) -> usize {

@@ -4,12 +4,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::harness::cluster::Cluster;
-use crate::harness::server::eventually;
-use crate::harness::{balsa, servers_3_7};
 use backend::{Backend, Bucket, Options};
 use bytes::Bytes;
 use disk::OsDisk;
+use harness::cluster::Cluster;
+use harness::server::eventually;
+use harness::{balsa, servers_3_7};
 use prost::Message;
 use proto::mvccpb::KeyValue;
 
@@ -80,7 +80,7 @@ fn check_alarm(mut cluster: Cluster, at: usize) {
         alarms.contains(&format!("memberID:{id} ")) && alarms.contains("alarm:CORRUPT")
     });
     for other in (0..3).filter(|other| *other != at) {
-        let refused = cluster.ctl_of(&[other], &[crate::harness::PATIENT, "put", "k", "x"]);
+        let refused = cluster.ctl_of(&[other], &[harness::PATIENT, "put", "k", "x"]);
         assert!(refused.err.contains("etcdserver: corrupt cluster"), "{refused:?}");
     }
     alter_stopped(&mut cluster, at);

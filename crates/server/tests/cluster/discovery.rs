@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::cluster::tls::client_flags;
-use crate::harness::cluster::Cluster;
-use crate::harness::name_server::{NameServer, host, srv};
-use crate::harness::namespace::Namespace;
-use crate::harness::pki::{TestCa, Usage};
-use crate::harness::server::eventually;
-use crate::harness::{Member, Ports, balsa, etcdctl, free_port, go_etcd, run};
+use fixtures::name_server::{NameServer, host, srv};
+use harness::cluster::Cluster;
+use harness::namespace::Namespace;
+use harness::pki::{TestCa, Usage};
+use harness::server::eventually;
+use harness::{Member, Ports, balsa, etcdctl, free_port, go_etcd, run};
 use hickory_proto::rr::Record;
 
 const TOKEN: &str = "6c007a14875d53d9bf0ef5a6fc0257c8";

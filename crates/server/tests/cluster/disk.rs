@@ -1,8 +1,8 @@
 //! Full disks.
 
-use crate::harness::balsa;
-use crate::harness::cluster::Cluster;
-use crate::harness::small_disk::SmallDisk;
+use harness::balsa;
+use harness::cluster::Cluster;
+use harness::small_disk::SmallDisk;
 
 /// Puts large values until a put fails. Returns the number of successful puts.
 fn put_until_error(cluster: &Cluster) -> i64 {

@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use crate::harness::cluster::Cluster;
-use crate::harness::load::Load;
-use crate::harness::replace::{assert_hashes_equal, replace_all};
-use crate::harness::{WAIT_MAX, balsa, go_etcd_3_5_1, http_get, long_tests_enabled};
 use DowngradeOptions::{Cancel, Enable, Validate};
 use etcd_client::{Client, DowngradeOptions};
+use harness::cluster::Cluster;
+use harness::load::Load;
+use harness::replace::{assert_hashes_equal, replace_all};
+use harness::{WAIT_MAX, balsa, go_etcd_3_5_1, http_get, long_tests_enabled};
 
 /// Makes the leader detect the end of the downgrade early.
 const CHECK_TIME_FLAG: &str = "--downgrade-check-time=500ms";

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use crate::harness::{balsa, etcdctl, run};
 use cluster::guide;
+use harness::{balsa, etcdctl, run};
 
 const GUIDE: &str = include_str!("../../../../docs/security.md");
 const MACHINES: &str = include_str!("../../../../docs/machines.md");

@@ -4,11 +4,11 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use crate::harness::cluster::Cluster;
-use crate::harness::health::{details, details_at, get, number, peer};
-use crate::harness::pki::{TestCa, Usage};
-use crate::harness::server::eventually;
-use crate::harness::{balsa, free_port, http_get};
+use harness::cluster::Cluster;
+use harness::health::{details, details_at, get, number, peer};
+use harness::pki::{TestCa, Usage};
+use harness::server::eventually;
+use harness::{balsa, free_port, http_get};
 
 #[test]
 fn single_member_shows_its_state_on_client_and_metrics_listeners() {

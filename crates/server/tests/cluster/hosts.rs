@@ -5,9 +5,9 @@ use std::path::Path;
 
 use cluster::process;
 
-use crate::harness::namespace::Namespace;
-use crate::harness::server::eventually;
-use crate::harness::{Member, Ports, balsa, etcdctl, go_etcd, servers_3_7};
+use harness::namespace::Namespace;
+use harness::server::eventually;
+use harness::{Member, Ports, balsa, etcdctl, go_etcd, servers_3_7};
 
 /// A link whose other end is silent. It has the gateway and the name server.
 const LINK: &str = "ip link add d0 type veth peer name d1 && ip link set d0 up && ip link set d1 up \

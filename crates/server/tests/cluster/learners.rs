@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use crate::harness::cluster::Cluster;
-use crate::harness::health::details;
-use crate::harness::pki::{TestCa, Usage};
-use crate::harness::server::eventually;
-use crate::harness::{PATIENT, balsa, etcdctl, free_port, go_etcd, http_get, run};
+use harness::cluster::Cluster;
+use harness::health::details;
+use harness::pki::{TestCa, Usage};
+use harness::server::eventually;
+use harness::{PATIENT, balsa, etcdctl, free_port, go_etcd, http_get, run};
 
 /// Adds a learner without starting it. Returns its number and its id.
 fn add_learner(cluster: &mut Cluster, binary: &Path) -> (usize, String) {
@@ -64,7 +64,7 @@ fn user_known_by_certificate_promotes_a_learner_through_a_follower() {
     let (learner, id) = add_learner(&mut cluster, &binary);
     cluster.ctl(0, &["user", "add", "guest", "--no-password"]);
     enable_auth(&cluster);
-    let promote = |user: &crate::harness::pki::Identity| {
+    let promote = |user: &harness::pki::Identity| {
         let tls = ["--cacert", &authority.file(), "--cert", &user.cert, "--key", &user.key];
         run(etcdctl(), &[&["--endpoints", &secure, "member", "promote", &id], &tls[..]].concat(), "")
     };

@@ -2,10 +2,10 @@
 
 use proto::etcdserverpb as pb;
 
-use crate::harness::cluster::Cluster;
-use crate::harness::grpc::Connection;
-use crate::harness::http_get;
-use crate::harness::server::eventually;
+use harness::cluster::Cluster;
+use harness::grpc::Connection;
+use harness::http_get;
+use harness::server::eventually;
 
 const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 const TIME_TO_LIVE: &str = "/etcdserverpb.Lease/LeaseTimeToLive";
@@ -81,8 +81,8 @@ async fn lease_has_its_time_during_changes_of_the_leader() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 #[ignore = "external: Go etcd"]
 async fn follower_answers_many_renewals_in_order_with_either_leader() {
-    let go = crate::harness::go_etcd_3_5_1();
-    let balsa = crate::harness::balsa();
+    let go = harness::go_etcd_3_5_1();
+    let balsa = harness::balsa();
     let mut cluster = Cluster::unstarted(&[&balsa, &balsa, &go.etcd], &[]);
     (0..2).for_each(|at| cluster.members[at].flags.push("--emulated-version=3.5".into()));
     (0..3).for_each(|at| cluster.spawn(at));

@@ -4,16 +4,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::harness::cluster::Cluster;
-use crate::harness::namespace::Namespace;
-use crate::harness::{WAIT_MAX, balsa, go_etcd, server, servers_3_7};
+use harness::cluster::Cluster;
+use harness::namespace::Namespace;
+use harness::{WAIT_MAX, balsa, go_etcd, server, servers_3_7};
 
 /// Repeats a command until it succeeds. A membership change is refused until the members have been connected for some
 /// time, and a promotion until the learner has caught up.
 fn eventually(cluster: &Cluster, at: usize, args: &[&str]) -> String {
     let start = Instant::now();
     loop {
-        let printed = cluster.ctl_of(&[at], &[&[crate::harness::PATIENT], args].concat());
+        let printed = cluster.ctl_of(&[at], &[&[harness::PATIENT], args].concat());
         if printed.code == Some(0) {
             return String::from_utf8_lossy(&printed.out).into_owned();
         }
@@ -179,8 +179,8 @@ fn followers_forward_lease_requests_to_the_leader() {
 
     let start = Instant::now();
     let short = grant("3");
-    let put = cluster
-        .ctl_of(&[follower], &[crate::harness::PATIENT, "put", "leased", "x", &format!("--lease={short}")]);
+    let put =
+        cluster.ctl_of(&[follower], &[harness::PATIENT, "put", "leased", "x", &format!("--lease={short}")]);
     // On a slow machine, the lease may expire before the put.
     assert!(put.code == Some(0) || put.err.contains("requested lease not found"), "{put:?}");
     while !cluster.ctl(follower, &["get", "leased"]).is_empty() {

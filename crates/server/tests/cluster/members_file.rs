@@ -8,9 +8,9 @@ use std::path::PathBuf;
 
 use cluster::http::Request;
 
-use crate::harness::balsa;
-use crate::harness::cluster::Cluster;
-use crate::harness::server::eventually;
+use harness::balsa;
+use harness::cluster::Cluster;
+use harness::server::eventually;
 
 /// Precedes the code of a rescue in a log.
 const OFFER: &str = "'rescue'): ";
@@ -90,7 +90,7 @@ fn back_up(cluster: &Cluster, marker: &str) {
     let etcdutl = ::cluster::reference::etcdutl(&balsa());
     eventually("the backup has all writes", || {
         cluster.ctl(0, &["put", marker, "x"]);
-        let log = crate::harness::run(&etcdutl, &["backup", "log", &url, "--since=5s"], "");
+        let log = harness::run(&etcdutl, &["backup", "log", &url, "--since=5s"], "");
         String::from_utf8_lossy(&log.out).contains(marker)
     });
 }

@@ -1,12 +1,12 @@
 //! Balsa beside Go etcd and on its data. Members are replaced by Balsa, and back, with the same data directories and under load.
 
-use crate::harness::cluster::Cluster;
-use crate::harness::grpc::Connection;
-use crate::harness::load::Load;
-use crate::harness::replace::replace_all;
-use crate::harness::server::eventually;
-use crate::harness::{balsa, go_etcd, go_etcd_3_5_1};
 use cluster::http::{Request, http_get};
+use harness::cluster::Cluster;
+use harness::grpc::Connection;
+use harness::load::Load;
+use harness::replace::replace_all;
+use harness::server::eventually;
+use harness::{balsa, go_etcd, go_etcd_3_5_1};
 use proto::etcdserverpb as pb;
 
 #[test]

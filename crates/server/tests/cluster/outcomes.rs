@@ -4,9 +4,9 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use crate::harness::balsa;
-use crate::harness::cluster::Cluster;
-use crate::harness::server::eventually;
+use harness::balsa;
+use harness::cluster::Cluster;
+use harness::server::eventually;
 
 const TABLE: &str = include_str!("../../../member/supervisor/tests/outcomes.txt");
 const FLAGS: [&str; 6] = ["", "R", "B", "RB", "M", "RM"];

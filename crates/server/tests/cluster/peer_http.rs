@@ -6,10 +6,10 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::harness::server::{Server, eventually};
-use crate::harness::{Ports, WAIT_MAX, free_port, http_get};
 use backend::{Backend, Bucket, schema::meta::CONSISTENT_INDEX};
 use cluster::http;
+use harness::server::{Server, eventually};
+use harness::{Ports, WAIT_MAX, free_port, http_get};
 use raft::{ConfState, Index, MemberId, Message, MessageKind, Snapshot, Term};
 
 struct Request<'a> {

@@ -6,10 +6,10 @@ use std::net::{Ipv4Addr, SocketAddrV4, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::harness::cluster::Cluster;
-use crate::harness::{WAIT_MAX, long_tests_enabled};
 use cluster::http::{self, Request, Response};
 use etcd_client::{Client, LeaseGrantOptions, LockOptions};
+use harness::cluster::Cluster;
+use harness::{WAIT_MAX, long_tests_enabled};
 use raft::{Index, MemberId, Message, MessageKind, Term};
 use rustix::net::{AddressFamily, SocketType};
 

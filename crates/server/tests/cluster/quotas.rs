@@ -3,9 +3,9 @@
 use etcd_client::{Client, CompactionOptions, DeleteOptions, Error, PutOptions, Txn, TxnOp};
 use tokio::task::JoinSet;
 
-use crate::harness::cluster::Cluster;
-use crate::harness::http_get;
-use crate::harness::server::eventually;
+use harness::cluster::Cluster;
+use harness::http_get;
+use harness::server::eventually;
 
 fn with_client(cluster: &Cluster, work: impl AsyncFnOnce(Client)) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
@@ -89,8 +89,7 @@ fn full_prefix_refuses_growth_and_permits_deletion() {
     for command in ["user add root:p", "user grant-role root root", "user add guest:p", "auth enable"] {
         cluster.ctl(0, &command.split(' ').collect::<Vec<_>>());
     }
-    let denied =
-        cluster.ctl_of(&[0], &[crate::harness::PATIENT, "--user=guest:p", "put", "/t/a/new", "x"]).err;
+    let denied = cluster.ctl_of(&[0], &[harness::PATIENT, "--user=guest:p", "put", "/t/a/new", "x"]).err;
     assert!(denied.contains("permission denied"), "{denied}");
 }
 

@@ -11,10 +11,10 @@ use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use serde_json::Value;
 
 use super::advice::{advice, wait_gone};
-use crate::harness::cluster::Cluster;
-use crate::harness::load::Load;
-use crate::harness::server::eventually;
-use crate::harness::{WAIT_MAX, balsa, go_etcd, http_get, long_tests_enabled};
+use harness::cluster::Cluster;
+use harness::load::Load;
+use harness::server::eventually;
+use harness::{WAIT_MAX, balsa, go_etcd, http_get, long_tests_enabled};
 
 /// With snapshots, a member cannot rebuild its database from the WAL.
 const FLAGS: [&str; 2] = ["--auto-repair", "--snapshot-count=50"];
@@ -142,10 +142,7 @@ fn damage_is_reported_by_default_and_nothing_is_changed() {
         assert!(refused.out.is_empty() && refused.err.contains("its data is damaged"), "{}", refused.err);
         let refused = cluster.ctl_of(&[2], &["put", "fixed", "new", "--command-timeout=2s"]);
         assert!(refused.out.is_empty() && refused.err.contains("its data is damaged"), "{}", refused.err);
-        assert_eq!(
-            cluster.ctl_of(&[2, 0], &[crate::harness::PATIENT, "get", "fixed"]).out,
-            b"fixed\nprecious\n"
-        );
+        assert_eq!(cluster.ctl_of(&[2, 0], &[harness::PATIENT, "get", "fixed"]).out, b"fixed\nprecious\n");
         cluster.stop(2);
         cluster.spawn(2);
         wait_state(&cluster, 2, "damaged");
@@ -265,7 +262,7 @@ fn members_with_damaged_values_refer_reads_and_are_ready_once_none_is_intact() {
 
     for (at, (key, value)) in pairs.into_iter().enumerate() {
         damage_value(&cluster, at, key, value);
-        let read = cluster.ctl_of(&[at, (at + 1) % 3], &[crate::harness::PATIENT, "get", key]);
+        let read = cluster.ctl_of(&[at, (at + 1) % 3], &[harness::PATIENT, "get", key]);
         assert_eq!(String::from_utf8_lossy(&read.out), format!("{key}\n{value}\n"), "{}", read.err);
         if at < 2 {
             eventually("the member yields to an intact one", || !is_ready(at));
@@ -273,7 +270,7 @@ fn members_with_damaged_values_refer_reads_and_are_ready_once_none_is_intact() {
     }
     eventually("all members are ready", || (0..3).all(is_ready));
 
-    let printed = cluster.ctl_of(&[0], &[crate::harness::PATIENT, "diagnostic"]);
+    let printed = cluster.ctl_of(&[0], &[harness::PATIENT, "diagnostic"]);
     let report = String::from_utf8_lossy(&printed.out);
     assert!(report.contains("m2 has a damaged value of the key \"b\""), "{report}");
     assert!(!report.contains("Restart it with --auto-repair"), "{report}");

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::harness::cluster::Cluster;
-use crate::harness::server::eventually;
-use crate::harness::{balsa, go_etcd};
+use harness::cluster::Cluster;
+use harness::server::eventually;
+use harness::{balsa, go_etcd};
 
 /// Keeps the log so short that a stopped member needs a snapshot.
 const SHORT_LOG: [&str; 2] = ["--snapshot-count=100", "--snapshot-catchup-entries=50"];
@@ -149,8 +149,7 @@ fn watch_receives_each_event_once_while_its_member_applies_a_snapshot() {
     let endpoint = cluster.members[follower].ports.endpoint();
     let watcher = std::thread::spawn(move || watch_revisions(&endpoint, 300));
     eventually("the watch is registered", || {
-        let page =
-            crate::harness::http_get(cluster.members[follower].ports.client, "/metrics").unwrap_or_default();
+        let page = harness::http_get(cluster.members[follower].ports.client, "/metrics").unwrap_or_default();
         page.contains("etcd_debugging_mvcc_watcher_total 1\n")
     });
     cluster.signal(follower, "-STOP");
@@ -273,7 +272,7 @@ fn catching_up_from_the_log_grows_the_file_by_at_most_one_period_of_compaction()
     cluster.wait_converged();
 
     let file_bytes = |at| {
-        let page = crate::harness::health::details(&cluster, at);
+        let page = harness::health::details(&cluster, at);
         page["database"]["size_bytes"].as_u64().expect("a size") as usize
     };
     assert!(!cluster.log(follower).contains("applied snapshot"));
@@ -286,7 +285,7 @@ fn catching_up_from_the_log_grows_the_file_by_at_most_one_period_of_compaction()
 #[test]
 fn with_many_processors_each_peer_has_a_thread_that_ends_with_it() {
     let flags = ["--strict-reconfig-check=false", "--snapshot-count=20", "--snapshot-catchup-entries=5"];
-    let mut cluster = Cluster::unstarted(&[crate::harness::balsa().as_path(); 3], &flags);
+    let mut cluster = Cluster::unstarted(&[harness::balsa().as_path(); 3], &flags);
     for at in 0..3 {
         cluster.members[at].wrapper = vec!["env".into(), "GOMAXPROCS=8".into()];
         cluster.spawn(at);

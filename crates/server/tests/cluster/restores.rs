@@ -3,8 +3,8 @@
 use std::fs;
 
 use super::contradictions::join;
-use crate::harness::cluster::Cluster;
-use crate::harness::{balsa, etcdctl, run, run_until};
+use harness::cluster::Cluster;
+use harness::{balsa, etcdctl, run, run_until};
 
 fn save(cluster: &Cluster, name: &str) -> String {
     let path = cluster.dir.path().join(name).display().to_string();

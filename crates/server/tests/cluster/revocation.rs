@@ -7,10 +7,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::cluster::tls::peer_flags;
-use crate::harness::cluster::Cluster;
-use crate::harness::pki::{Identity, TestCa, Usage};
-use crate::harness::server::eventually;
-use crate::harness::{Member, Ports, balsa, free_port};
+use harness::cluster::Cluster;
+use harness::pki::{Identity, TestCa, Usage};
+use harness::server::eventually;
+use harness::{Member, Ports, balsa, free_port};
 
 const CLOSED: &str = "closed connection because its certificate is revoked";
 

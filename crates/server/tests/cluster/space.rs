@@ -4,9 +4,9 @@ use std::time::{Duration, Instant};
 
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client, DeleteOptions};
 
-use crate::harness::cluster::Cluster;
-use crate::harness::long_tests_enabled;
-use crate::harness::server::eventually;
+use harness::cluster::Cluster;
+use harness::long_tests_enabled;
+use harness::server::eventually;
 
 const CLEARED: &str = "cleared the alarm NOSPACE";
 

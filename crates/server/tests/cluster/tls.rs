@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::harness::cluster::Cluster;
-use crate::harness::load::Load;
-use crate::harness::pki::{Identity, TestCa, Usage};
-use crate::harness::replace::replace_all;
-use crate::harness::server::eventually;
-use crate::harness::{CommandOutput, balsa, etcdctl, go_etcd, run};
+use harness::cluster::Cluster;
+use harness::load::Load;
+use harness::pki::{Identity, TestCa, Usage};
+use harness::replace::replace_all;
+use harness::server::eventually;
+use harness::{CommandOutput, balsa, etcdctl, go_etcd, run};
 
 /// Returns the flags for TLS with client certificates between members.
 pub fn peer_flags(authority: &TestCa, member: &Identity) -> Vec<String> {
@@ -250,7 +250,7 @@ fn cluster_of_configuration_files_serves_clients_with_certificates() {
     let (mut cluster, authority, member) = tls_cluster(&binary);
     let initial = cluster.initial();
     for at in 0..3 {
-        let (node, plain) = (&cluster.members[at], crate::harness::free_port());
+        let (node, plain) = (&cluster.members[at], harness::free_port());
         let (name, dir) = (&node.name, node.data_dir.display());
         let (client, peer) = (node.ports.client, node.ports.peer);
         let (cert, key, ca) = (&member.cert, &member.key, authority.file());

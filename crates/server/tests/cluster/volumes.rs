@@ -2,10 +2,10 @@
 
 use etcd_client::{Client, DeleteOptions, Txn, TxnOp};
 
-use crate::harness::balsa;
-use crate::harness::cluster::Cluster;
-use crate::harness::server::eventually;
-use crate::harness::small_disk::SmallDisk;
+use harness::balsa;
+use harness::cluster::Cluster;
+use harness::server::eventually;
+use harness::small_disk::SmallDisk;
 
 const LOWERED: &str = "lowered the quota";
 const TOO_SMALL: &str = "the volume of this member cannot hold the quota";

@@ -1,8 +1,8 @@
 //! Runs the same calls of the crate `etcd-client` with Balsa and Go etcd, and compares the results: KV, watch, lease,
 //! lock, election, maintenance and auth. Both servers use the same ports.
-use crate::harness::server::eventually_async;
-use crate::harness::{Member, Ports, WAIT_MAX, balsa, go_etcd};
 use etcd_client::*;
+use harness::server::eventually_async;
+use harness::{Member, Ports, WAIT_MAX, balsa, go_etcd};
 use std::fmt::Debug;
 use std::path::Path;
 use std::time::Duration;

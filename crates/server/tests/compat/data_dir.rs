@@ -1,10 +1,10 @@
 //! Moves a data directory from Go etcd to Balsa and back. Each server is killed while it writes, and no data may be
 //! lost or changed.
-use crate::harness::server::eventually_async;
-use crate::harness::{Member, Ports, Reference, balsa, go_etcd, go_etcd_3_5_1, run};
 use etcd_client::{
     Client, CompactionOptions, DeleteOptions, GetOptions, LeaseGrantOptions, PutOptions, Txn, TxnOp,
 };
+use harness::server::eventually_async;
+use harness::{Member, Ports, Reference, balsa, go_etcd, go_etcd_3_5_1, run};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};

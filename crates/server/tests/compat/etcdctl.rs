@@ -2,7 +2,7 @@
 //!
 //! Runs the same commands with both servers, on the same ports, so that member and cluster ids are equal. Other
 //! differences, such as times, lease ids, versions and file sizes, are masked.
-use crate::harness::{CommandOutput, Member, Ports, Reference, balsa, go_etcd, run, run_until};
+use harness::{CommandOutput, Member, Ports, Reference, balsa, go_etcd, run, run_until};
 use std::path::Path;
 
 /// A command.
@@ -401,7 +401,7 @@ fn check_perf_has_the_same_result_for_throughput_as_with_go_etcd() {
     assert_eq!(criteria(&ours), ["Throughput", "Slowest", "Stddev", ""], "{ours:?}");
     assert_eq!(criteria(&ours), criteria(&go));
     // The verdict is a timing, so it needs a machine that runs nothing else.
-    if crate::harness::long_tests_enabled() {
+    if harness::long_tests_enabled() {
         assert!(ours[0].0 == "PASS" || go[0].0 != "PASS", "{ours:?} compared with {go:?}");
     }
 }

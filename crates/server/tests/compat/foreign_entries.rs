@@ -1,11 +1,11 @@
 //! Committed entries with arbitrary content, from another member or in an existing log. Members must continue, stay
 //! consistent, and be able to restart.
-use crate::compat::mutate::{Change, groups, mutate_message, nested_txn, put_bytes};
-use crate::harness::cluster::Cluster;
-use crate::harness::server::{Server, eventually};
-use crate::harness::{Ports, long_tests_enabled};
 use bytes::Bytes;
 use cluster::http;
+use fixtures::mutate::{Change, groups, mutate_message, nested_txn, put_bytes};
+use harness::cluster::Cluster;
+use harness::server::{Server, eventually};
+use harness::{Ports, long_tests_enabled};
 use prost::Message as _;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request as Op;

@@ -1,9 +1,9 @@
 //! Compares the responses to random requests, and the resulting data, between Balsa and Go etcd. The requests are also
 //! malformed, so client libraries would refuse to send most of them.
-use crate::compat::mutate::{Change, groups, mutate_message, nested_txn};
-use crate::harness::cluster::Cluster;
-use crate::harness::grpc::{CallResult, Connection};
-use crate::harness::{Member, Ports, Reference, balsa, go_etcd, long_tests_enabled};
+use fixtures::mutate::{Change, groups, mutate_message, nested_txn};
+use harness::cluster::Cluster;
+use harness::grpc::{CallResult, Connection};
+use harness::{Member, Ports, Reference, balsa, go_etcd, long_tests_enabled};
 use prost::Message as _;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::compare::TargetUnion;

@@ -2,9 +2,9 @@
 //! compares names, descriptions and changes of metrics.
 //!
 //! Both servers use the same ports, so that member and cluster ids are equal.
-use crate::harness::server::eventually;
-use crate::harness::{Member, Ports, WAIT_MAX, balsa, etcdctl, go_etcd, run, run_until, servers_3_7};
 use etcd_client::{AlarmAction, AlarmType, Client, ConnectOptions};
+use harness::server::eventually;
+use harness::{Member, Ports, WAIT_MAX, balsa, etcdctl, go_etcd, run, run_until, servers_3_7};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -248,7 +248,7 @@ fn debug_vars_has_the_entries_of_go() {
     let keys = |binary: &Path, name: &str| {
         let none: &[String] = &[];
         let _member = Member::start(binary, &dir.path().join(name), ports, none);
-        let body = crate::harness::http_get(ports.client, "/debug/vars").expect("vars");
+        let body = harness::http_get(ports.client, "/debug/vars").expect("vars");
         let text = &body[body.find('{').expect("an object")..=body.rfind('}').expect("an object")];
         let text = text.replace("\r\n", "\n");
         ["cmdline", "file_descriptor_limit", "memstats", "raft.status", "raftState", "applied", "commit"]
@@ -351,8 +351,8 @@ fn workload(ports: Ports, dir: &Path) {
     ctl(&["endpoint", "hashkv"], "");
     ctl(&["defrag"], "");
     ctl(&["snapshot", "save", &dir.with_extension("snap").to_string_lossy()], "");
-    crate::harness::http_get(ports.client, "/health").expect("a response");
-    crate::harness::http_get(ports.client, "/readyz").expect("a response");
+    harness::http_get(ports.client, "/health").expect("a response");
+    harness::http_get(ports.client, "/readyz").expect("a response");
 }
 
 /// Metrics that change in a single member of Go etcd 3.7.1 with [`thorough_workload`].

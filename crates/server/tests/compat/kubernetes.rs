@@ -1,11 +1,11 @@
 //! A workload like that of kube-apiserver, whose results are checked: creates with a comparison of the revision,
 //! optimistic updates, paginated lists, a watch with previous values and progress requests, compactions, and values of
 //! 1 KB to 100 KB.
-use crate::harness::server::eventually_async;
-use crate::harness::{Member, Ports, WAIT_MAX, balsa, long_tests_enabled};
 use etcd_client::{
     Client, Compare, CompareOp, Error, EventType, GetOptions, Txn, TxnOp, TxnOpResponse, WatchOptions,
 };
+use harness::server::eventually_async;
+use harness::{Member, Ports, WAIT_MAX, balsa, long_tests_enabled};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};

@@ -6,9 +6,9 @@ use std::path::Path;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request as Op;
 
-use crate::harness::grpc::Connection;
-use crate::harness::server::{Server, eventually_async};
-use crate::harness::{Member, Ports, http_get, run, servers_3_7};
+use harness::grpc::Connection;
+use harness::server::{Server, eventually_async};
+use harness::{Member, Ports, http_get, run, servers_3_7};
 
 /// Returns the numbers of ranges, puts, deletes and txns.
 fn counts(port: u16) -> [u64; 4] {

@@ -1,8 +1,5 @@
 //! Comparisons with Go etcd: requests, commands, files and responses.
 
-#[path = "../../../proto/tests/mutate/mod.rs"]
-mod mutate;
-
 mod client;
 mod data_dir;
 mod etcdctl;

@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::harness::cluster::Cluster;
-use crate::harness::grpc::{CallStatus, Connection, Transport};
-use crate::harness::{Member, Ports, balsa, go_etcd, long_tests_enabled, servers_3_7};
 use futures_util::future::join_all;
+use harness::cluster::Cluster;
+use harness::grpc::{CallStatus, Connection, Transport};
+use harness::{Member, Ports, balsa, go_etcd, long_tests_enabled, servers_3_7};
 use prost::Message;
 use proto::authpb::{Permission, UserAddOptions};
 use proto::etcdserverpb as pb;
@@ -600,7 +600,7 @@ async fn only_permitted_writes_raise_the_nospace_alarm() {
         response.map(|_| ()),
         Err(CallStatus { code: 3, text: "etcdserver: user name is empty".into() })
     );
-    let health = crate::harness::http_get(member.ports.client, "/health").expect("a response");
+    let health = harness::http_get(member.ports.client, "/health").expect("a response");
     assert!(health.contains("\"health\":\"true\""), "no alarm: {health}");
 }
 

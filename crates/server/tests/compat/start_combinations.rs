@@ -1,8 +1,8 @@
 //! Starts with combinations of databases, logs and snapshot files that result from backups, restores and moved
 //! directories. Balsa must start if Go etcd does, and otherwise refuse with an error. With `BALSA_LONG=1`, the results
 //! are compared with Go etcd.
-use crate::harness::{Member, Ports, Reference, WAIT_MAX, balsa, go_etcd, long_tests_enabled, run};
 use etcd_client::{Client, GetOptions};
+use harness::{Member, Ports, Reference, WAIT_MAX, balsa, go_etcd, long_tests_enabled, run};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};

@@ -4,8 +4,8 @@ use serde_json::json;
 
 use crate::gateway::fixture::Listener::{Http2, HttpOnly, Plain, Tls};
 use crate::gateway::fixture::{assert_error, call, gateways, post};
-use crate::harness::http::{Endpoint, Exchange};
-use crate::harness::pki::Usage;
+use harness::http::{Endpoint, Exchange};
+use harness::pki::Usage;
 
 const RANGE: &str = r#"{"key":"YQ=="}"#;
 

@@ -3,7 +3,7 @@
 use cluster::{guide, process, reference};
 
 use crate::gateway::fixture::{Listener, gateways};
-use crate::harness::balsa;
+use harness::balsa;
 
 /// etcd3gw with its dependencies.
 const ETCD3GW: &[&str] = &[

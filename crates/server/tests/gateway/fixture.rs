@@ -7,10 +7,10 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use cluster::guide::matches_pattern;
 use serde_json::{Value, json};
 
-use crate::harness::http::{Endpoint, Exchange};
-use crate::harness::pki::{TestCa, Usage};
-use crate::harness::server::eventually;
-use crate::harness::{Member, Ports, balsa, free_port, http_get, servers_3_7};
+use harness::http::{Endpoint, Exchange};
+use harness::pki::{TestCa, Usage};
+use harness::server::eventually;
+use harness::{Member, Ports, balsa, free_port, http_get, servers_3_7};
 
 /// How a client reaches the gateway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

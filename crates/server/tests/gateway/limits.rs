@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 
 use crate::gateway::fixture::{BOTH_VERSIONS, Gateway, assert_error, base64, gateways};
 use crate::gateway::streams::open_watch;
-use crate::harness::grpc::Connection;
-use crate::harness::{balsa, http_get};
+use harness::grpc::Connection;
+use harness::{balsa, http_get};
 
 #[tokio::test]
 #[ignore = "external: openssl"]

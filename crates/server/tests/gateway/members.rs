@@ -3,10 +3,10 @@
 use serde_json::json;
 
 use crate::gateway::fixture::{assert_error, call, post};
-use crate::harness::cluster::Cluster;
-use crate::harness::http::Endpoint;
-use crate::harness::server::eventually_async;
-use crate::harness::servers_3_7;
+use harness::cluster::Cluster;
+use harness::http::Endpoint;
+use harness::server::eventually_async;
+use harness::servers_3_7;
 
 #[tokio::test]
 #[ignore = "slow: waits for timers"]

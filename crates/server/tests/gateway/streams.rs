@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 use crate::gateway::fixture::{BOTH_VERSIONS, Gateway, Listener, assert_matches, base64, gateways, watch};
-use crate::harness::http::Exchange;
-use crate::harness::server::eventually_async;
+use harness::http::Exchange;
+use harness::server::eventually_async;
 
 /// Opens a watch, and waits until it is created.
 pub async fn open_watch(gateway: &Gateway, key: &str) -> Exchange {

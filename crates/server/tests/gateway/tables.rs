@@ -25,7 +25,7 @@ use proto::methods::Method;
 use serde_json::{Value, json};
 
 use crate::gateway::fixture::{Gateway, Listener, base64, gateways, matches};
-use crate::harness::http::Exchange;
+use harness::http::Exchange;
 
 const HEADER: &str = r#""header":{"cluster_id":"…","member_id":"…","revision":"…","raft_term":"…"}"#;
 const HEADER_WITHOUT_REVISION: &str = r#""header":{"cluster_id":"…","member_id":"…","raft_term":"…"}"#;
@@ -147,7 +147,7 @@ async fn run(table: &str) {
     let mut different = 0;
     for gateway in gateways(&[Plain, Tls, Http2, HttpOnly, HttpOnlyHttp2], &flags) {
         if gateway.is_go {
-            crate::harness::server::eventually_async("Go etcd has set its storage version", async || {
+            harness::server::eventually_async("Go etcd has set its storage version", async || {
                 send(&gateway, "GET /version").await.text().await.contains(r#""storage":"3.7.0""#)
             })
             .await;

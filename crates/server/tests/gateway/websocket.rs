@@ -8,8 +8,8 @@ use tokio_tungstenite::tungstenite::{Error, Message};
 
 use crate::gateway::fixture::Listener::{HttpOnly, Plain, Tls};
 use crate::gateway::fixture::{Gateway, assert_matches, base64, gateways, is_pending, watch, without_header};
-use crate::harness::http::Socket;
-use crate::harness::server::eventually_async;
+use harness::http::Socket;
+use harness::server::eventually_async;
 
 type WebSocket = WebSocketStream<Box<dyn Socket>>;
 
@@ -92,7 +92,7 @@ async fn token_comes_from_the_subprotocol_or_a_cookie() {
 #[tokio::test]
 #[ignore = "slow: waits for timers"]
 async fn socket_and_chunked_request_outlast_their_token() {
-    let gateway = Gateway::start(&crate::harness::balsa(), Plain, &["--auth-token-ttl=3"]);
+    let gateway = Gateway::start(&harness::balsa(), Plain, &["--auth-token-ttl=3"]);
     let token = gateway.enable_auth().await;
     let (cookie, authorization) = (format!("token={token}"), [("authorization", token.as_str())]);
     let mut socket = open(&gateway, "/v3/watch", &[("cookie", &cookie)]).await.expect("an upgrade");

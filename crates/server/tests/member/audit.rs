@@ -4,9 +4,9 @@ use std::io::Read;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::harness::grpc::{CallStatus, Connection, ResponseStream, Transport};
-use crate::harness::server::{Server, eventually_async};
 use crate::member::log_outputs::full_pipe;
+use harness::grpc::{CallStatus, Connection, ResponseStream, Transport};
+use harness::server::{Server, eventually_async};
 use proto::authpb::Permission;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request as Op;

@@ -3,12 +3,12 @@
 
 use std::path::Path;
 
-use crate::harness::server::Server;
-use crate::harness::{Member, Ports, balsa, client_options, etcdctl, go_etcd, run};
 use aws_lc_rs::encoding::{AsDer, Pkcs8V1Der, PublicKeyX509Der};
 use aws_lc_rs::rsa::KeySize;
 use aws_lc_rs::signature::{KeyPair, RsaKeyPair};
 use client::{Client, Error, Options};
+use harness::server::Server;
+use harness::{Member, Ports, balsa, client_options, etcdctl, go_etcd, run};
 use proto::etcdserverpb as pb;
 
 /// Writes an RSA key pair to the files `private` and `public`.

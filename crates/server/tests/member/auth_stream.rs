@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use crate::harness::grpc::{CallStatus, Connection, Requests, ResponseStream};
-use crate::harness::server::eventually_async;
-use crate::harness::{Member, Ports, balsa, client_options};
 use client::{Client, Options};
+use harness::grpc::{CallStatus, Connection, Requests, ResponseStream};
+use harness::server::eventually_async;
+use harness::{Member, Ports, balsa, client_options};
 use prost::Message as _;
 use proto::authpb::Permission;
 use proto::etcdserverpb as pb;

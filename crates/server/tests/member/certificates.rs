@@ -5,8 +5,8 @@ use std::time::Instant;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::harness::pki::{Identity, TestCa, Usage};
-use crate::harness::{CommandOutput, Member, Ports, balsa, etcdctl, free_port, run};
+use harness::pki::{Identity, TestCa, Usage};
+use harness::{CommandOutput, Member, Ports, balsa, etcdctl, free_port, run};
 
 fn url(port: u16) -> String {
     format!("https://127.0.0.1:{port}")

@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use crate::harness::server::Server;
-use crate::harness::{balsa, run};
+use harness::server::Server;
+use harness::{balsa, run};
 
 #[test]
 fn check_passes_beside_the_running_member_and_writes_nothing() {

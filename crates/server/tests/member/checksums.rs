@@ -5,8 +5,8 @@ use std::path::Path;
 
 use etcd_client::{Client, WatchOptions};
 
-use crate::harness::server::{Server, eventually};
-use crate::harness::{PATIENT, Ports, WAIT_MAX, client_runtime, http_get};
+use harness::server::{Server, eventually};
+use harness::{PATIENT, Ports, WAIT_MAX, client_runtime, http_get};
 
 const VALUE: &str = "the value that gets damaged";
 const COMPARE: &str = "value(\"key/bad\") = \"x\"\n\nput result equal\n\nput result other\n\n";

@@ -2,8 +2,8 @@
 
 use cluster::guide;
 
-use crate::harness::server::{Invocation, Server, location_flags};
-use crate::harness::{Ports, balsa, etcdctl, run};
+use harness::server::{Invocation, Server, location_flags};
+use harness::{Ports, balsa, etcdctl, run};
 
 fn event_loops(gomaxprocs: &str, flag: &str) -> usize {
     let dir = tempfile::tempdir().expect("a directory");

@@ -1,8 +1,8 @@
 //! Kills a member repeatedly under load. It must not lose acknowledged writes, its revision must not decrease, and a
 //! watcher must receive each event once.
-use crate::harness::server::eventually_async;
-use crate::harness::{Member, Ports, WAIT_MAX, balsa, client_options, client_runtime};
 use etcd_client::{Client, GetOptions};
+use harness::server::eventually_async;
+use harness::{Member, Ports, WAIT_MAX, balsa, client_options, client_runtime};
 use proto::etcdserverpb::WatchCreateRequest;
 use proto::mvccpb::event::EventType;
 use std::collections::BTreeMap;

@@ -3,9 +3,9 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use crate::harness::server::Server;
-use crate::harness::{client_options, http_get, run};
 use client::Client;
+use harness::server::Server;
+use harness::{client_options, http_get, run};
 use proto::etcdserverpb::AuthenticateRequest;
 
 /// Contained in each password of these tests.

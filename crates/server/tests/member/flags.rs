@@ -4,10 +4,10 @@ use std::io::{Read, Write};
 use std::path::Path;
 use std::time::Duration;
 
-use crate::harness::server::{Invocation, Server, eventually, location_flags};
-use crate::harness::{Member, Ports, balsa, http_get, run};
 use cluster::http::Request;
 use cluster::process;
+use harness::server::{Invocation, Server, eventually, location_flags};
+use harness::{Member, Ports, balsa, http_get, run};
 
 /// Returns flags with unusual values, and their type in the configuration file.
 fn unusual_flags(dir: &Path, metrics: u16) -> Vec<(&'static str, String, Kind)> {
@@ -115,7 +115,7 @@ fn wait_for_frame(server: &Server, is_wanted: impl Fn(u8, &[u8]) -> bool) -> Vec
 fn check_effects(source: Source) {
     let dir = tempfile::tempdir().expect("a directory");
     let dir = dir.path();
-    let metrics = crate::harness::free_port();
+    let metrics = harness::free_port();
     let server = start(dir, source, metrics);
     let refused = |args: &[&str], input: &str, reason: &str| {
         let printed = server.ctl(args, input);
@@ -156,7 +156,7 @@ fn check_effects(source: Source) {
 
     let endpoint = server.ports.endpoint();
     let watch = ["--endpoints", &endpoint, "watch", "--progress-notify", "idle"];
-    let printed = crate::harness::run_until(crate::harness::etcdctl(), &watch, 1);
+    let printed = harness::run_until(harness::etcdctl(), &watch, 1);
     assert!(String::from_utf8_lossy(&printed.out).contains("progress notify"), "{printed:?}");
 
     for n in 0..40 {
@@ -272,7 +272,7 @@ fn batch_limit_and_interval_determine_commits() {
 #[test]
 fn http_can_have_a_separate_port() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (data, http, ports) = (dir.path().join("data"), crate::harness::free_port(), Ports::free());
+    let (data, http, ports) = (dir.path().join("data"), harness::free_port(), Ports::free());
     let url = format!("http://127.0.0.1:{http}");
     let server = Server::spawn(&data, ports, &[("listen-client-http-urls", &url)]);
     eventually("health", || http_get(http, "/health").is_some_and(|body| body.contains("true")));
@@ -284,7 +284,7 @@ fn http_can_have_a_separate_port() {
     let endpoint = format!("127.0.0.1:{http}");
     // Does not use `ctl`, because a second `--endpoints` would be added to the first one.
     let put = ["--endpoints", &endpoint, "--command-timeout=500ms", "put", "k", "v"];
-    let other = run(crate::harness::etcdctl(), &put, "");
+    let other = run(harness::etcdctl(), &put, "");
     assert_ne!(other.code, Some(0), "the port for HTTP does not support gRPC");
 }
 
@@ -333,10 +333,10 @@ fn two_members_can_share_a_port_with_socket_reuse_port() {
     let dir = tempfile::tempdir().expect("a directory");
     let shared = [("socket-reuse-port", "true")];
     let first = Server::start(&dir.path().join("first"), &shared);
-    let ports = Ports { client: first.ports.client, peer: crate::harness::free_port() };
+    let ports = Ports { client: first.ports.client, peer: harness::free_port() };
     let second = Server::spawn(&dir.path().join("second"), ports, &shared);
     second.wait_log("serving client traffic insecurely");
-    let third_ports = Ports { client: first.ports.client, peer: crate::harness::free_port() };
+    let third_ports = Ports { client: first.ports.client, peer: harness::free_port() };
     let (code, _, log) = Server::spawn(&dir.path().join("third"), third_ports, &[]).end();
     assert!(code == Some(1) && log.contains("address already in use"), "{log}");
 }
@@ -552,7 +552,7 @@ fn memory_mlock_locks_the_database_as_it_grows() {
     let member = Member::start(&balsa(), &data, ports, &["--memory-mlock"]);
     assert!((1..VALUE_KIB).contains(&locked_kib(&member)));
     let put = ["--endpoints", &ports.endpoint(), "put", "k"];
-    assert_eq!(run(crate::harness::etcdctl(), &put, &"v".repeat(VALUE_KIB << 10)).code, Some(0));
+    assert_eq!(run(harness::etcdctl(), &put, &"v".repeat(VALUE_KIB << 10)).code, Some(0));
     eventually("the new pages are locked", || locked_kib(&member) >= VALUE_KIB);
     member.stop();
     for (flag, is_locked) in [("--memory-mlock=true", true), ("--memory-mlock=false", false)] {

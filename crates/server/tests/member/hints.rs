@@ -2,8 +2,8 @@
 
 use cluster::{Member, Ports, free_port, process};
 
-use crate::harness::balsa;
-use crate::harness::server::{Server, eventually};
+use harness::balsa;
+use harness::server::{Server, eventually};
 
 #[test]
 fn each_common_mistake_gets_one_step_before_the_last_line() {

@@ -1,16 +1,15 @@
 //! Responses to HTTP requests, and restarts.
 #![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
-use crate::harness::Ports;
-use crate::harness::server::{Server, eventually};
 use cluster::http::Request;
+use harness::Ports;
+use harness::server::{Server, eventually};
 use std::path::Path;
 
 /// Starts a member, and waits only until it serves HTTP.
 fn start(dir: &Path) -> Server {
     let server = Server::spawn(&dir.join("data"), Ports::free(), &[]);
     eventually("the member serves", || {
-        crate::harness::http_get(server.ports.client, "/version")
-            .is_some_and(|page| page.contains("etcdserver"))
+        harness::http_get(server.ports.client, "/version").is_some_and(|page| page.contains("etcdserver"))
     });
     server
 }

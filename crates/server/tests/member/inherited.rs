@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use cluster::process;
 
-use crate::harness::server::{Invocation, Server, eventually, location_flags};
-use crate::harness::{Member, Ports, balsa, etcdctl};
+use harness::server::{Invocation, Server, eventually, location_flags};
+use harness::{Member, Ports, balsa, etcdctl};
 
 /// Starts a member through a program that executes its arguments.
 fn spawn_through(parent: &mut Command, dir: &Path) -> Member {

@@ -4,9 +4,9 @@ use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::harness::server::{Invocation, Server, eventually, location_flags};
-use crate::harness::{Ports, WAIT_MAX};
 use cluster::process;
+use harness::server::{Invocation, Server, eventually, location_flags};
+use harness::{Ports, WAIT_MAX};
 
 /// Returns the messages of all log lines, which must be JSON with level, ts, caller and msg.
 fn messages(log: &str) -> Vec<String> {
@@ -53,7 +53,7 @@ fn other_signals_are_ignored() {
     let server = Server::start(&dir.path().join("data"), &[]);
     for signal in [10, 12, 13, 14, 17, 18].into_iter().chain(23..=30).chain(35..=64) {
         server.signal(&format!("-{signal}"));
-        assert!(crate::harness::http_get(server.ports.client, "/health").is_some(), "signal {signal}");
+        assert!(harness::http_get(server.ports.client, "/health").is_some(), "signal {signal}");
     }
     server.signal("-HUP");
     let (code, signal, log) = server.end();
@@ -118,11 +118,11 @@ fn second_process_with_the_same_directory_waits_for_the_first() {
     first.ctl_ok(&["put", "k", "v"]);
     let second = Server::spawn(
         &data,
-        Ports { client: crate::harness::free_port(), ..first.ports },
-        &[("listen-peer-urls", &format!("http://127.0.0.1:{}", crate::harness::free_port()))],
+        Ports { client: harness::free_port(), ..first.ports },
+        &[("listen-peer-urls", &format!("http://127.0.0.1:{}", harness::free_port()))],
     );
-    let page = |path| crate::harness::http_get(second.ports.client, path).unwrap_or_default();
-    crate::harness::server::eventually("the second process is alive", || page("/livez") == "ok\n");
+    let page = |path| harness::http_get(second.ports.client, path).unwrap_or_default();
+    harness::server::eventually("the second process is alive", || page("/livez") == "ok\n");
     assert!(page("/readyz").starts_with("not ready: this member is opening its data directory"));
     assert!(page("/health").contains(r#""health":"false""#));
     assert_eq!(first.ctl_ok(&["get", "--print-value-only", "k"]), "v\n");
@@ -137,8 +137,8 @@ fn process_that_waits_for_a_directory_ends_at_a_signal() {
     let dir = tempfile::tempdir().expect("a directory");
     let data = dir.path().join("data");
     let first = Server::start(&data, &[]);
-    let peer = format!("http://127.0.0.1:{}", crate::harness::free_port());
-    let ports = Ports { client: crate::harness::free_port(), ..first.ports };
+    let peer = format!("http://127.0.0.1:{}", harness::free_port());
+    let ports = Ports { client: harness::free_port(), ..first.ports };
     let second = Server::spawn(&data, ports, &[("listen-peer-urls", &peer)]);
     second.wait_log("configuring client listeners");
     std::thread::sleep(Duration::from_millis(300));
@@ -156,7 +156,7 @@ fn port_in_use_has_the_same_error_as_in_etcd() {
         let host = if by_name { "localhost" } else { "127.0.0.1" };
         let url = format!("http://{host}:{client}");
         let data = dir.path().join(host);
-        let ports = Ports { client, peer: crate::harness::free_port() };
+        let ports = Ports { client, peer: harness::free_port() };
         let (code, _, log) = Server::spawn(&data, ports, &[("listen-client-urls", &url)]).end();
         assert_eq!(code, Some(1), "{log}");
         let last: serde_json::Value = serde_json::from_str(log.lines().last().unwrap_or("")).expect("a line");

@@ -2,11 +2,11 @@
 //! memory, and not affect other clients.
 //!
 //! If `ETCD_GO` names a Go etcd 3.7, it is compared with the same table.
-use crate::harness::grpc::with_plain_spaces;
-use crate::harness::server::eventually_async;
-use crate::harness::{Member, Ports, WAIT_MAX, balsa, long_tests_enabled, servers_3_7};
 use bytes::{BufMut, Bytes, BytesMut};
 use h2::client::SendRequest;
+use harness::grpc::with_plain_spaces;
+use harness::server::eventually_async;
+use harness::{Member, Ports, WAIT_MAX, balsa, long_tests_enabled, servers_3_7};
 use http::{HeaderMap, Request};
 use prost::Message as _;
 use proto::etcdserverpb as pb;
@@ -744,7 +744,7 @@ async fn metrics_count_failed_client_streams_except_canceled_ones() {
     let (_dir, member) = start(&[]);
     let port = member.ports.client;
     let failures = |api: &str| {
-        let page = crate::harness::http_get(port, "/metrics").expect("the page");
+        let page = harness::http_get(port, "/metrics").expect("the page");
         let name = format!("etcd_network_server_stream_failures_total{{API=\"{api}\",Type=\"receive\"}} ");
         page.lines().find_map(|line| line.strip_prefix(&name)?.parse::<u32>().ok()).unwrap_or(0)
     };

@@ -1,8 +1,8 @@
 //! Checks that Balsa writes the log lines of etcd that programs and operators search for, with the same level, text and
 //! fields. They are listed in `testdata/surface/log-lines.tsv`. If `ETCD_GO` names a Go etcd 3.7, it is compared with
 //! the same table.
-use crate::harness::server::{Server, eventually};
-use crate::harness::{Member, Ports, etcdctl, go_etcd_3_5_1, http_get, run, servers_3_7};
+use harness::server::{Server, eventually};
+use harness::{Member, Ports, etcdctl, go_etcd_3_5_1, http_get, run, servers_3_7};
 use serde_json::Value;
 use std::os::unix::fs::FileExt;
 use std::path::Path;

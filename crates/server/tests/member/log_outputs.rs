@@ -8,8 +8,8 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, Instant, SystemTime};
 
-use crate::harness::server::{Invocation, Server, eventually, location_flags};
-use crate::harness::{Ports, WAIT_MAX, http_get, long_tests_enabled};
+use harness::server::{Invocation, Server, eventually, location_flags};
+use harness::{Ports, WAIT_MAX, http_get, long_tests_enabled};
 
 const PUTS: usize = 30;
 

@@ -3,9 +3,9 @@
 use proto::etcdserverpb as pb;
 use tempfile::TempDir;
 
-use crate::harness::grpc::{Connection, ResponseStream};
-use crate::harness::server::{Server, eventually};
-use crate::harness::{etcdctl, run_until};
+use harness::grpc::{Connection, ResponseStream};
+use harness::server::{Server, eventually};
+use harness::{etcdctl, run_until};
 
 /// A member with the user `root`, whose password it has just verified.
 struct Setup {

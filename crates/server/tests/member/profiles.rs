@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use cluster::http::{Request, Response, connect};
 use prost::Message;
 
-use crate::harness::server::{Invocation, Server, eventually, location_flags};
-use crate::harness::{Member, Ports, WAIT_MAX, http_get, servers_3_7};
+use harness::server::{Invocation, Server, eventually, location_flags};
+use harness::{Member, Ports, WAIT_MAX, http_get, servers_3_7};
 
 const IN_USE: &str = "Could not enable CPU profiling: cpu profiling already in use\n";
 
@@ -83,7 +83,7 @@ fn pages_are_served_only_if_enabled() {
 fn profile_under_load_names_the_functions_of_the_member() {
     let dir = tempfile::tempdir().expect("a directory");
     let member =
-        Member::start(&crate::harness::balsa(), &dir.path().join("data"), Ports::free(), &["--enable-pprof"]);
+        Member::start(&harness::balsa(), &dir.path().join("data"), Ports::free(), &["--enable-pprof"]);
     let port = member.ports.client;
     // Only one profile runs at a time, and it ends when its client leaves.
     let abandoned = send(port, "/profile?seconds=300");

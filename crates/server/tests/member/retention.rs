@@ -1,8 +1,8 @@
 //! Removal of old log segments, log files and tokens.
-use crate::harness::server::{Server, eventually};
 use etcd_client::{
     Client, CompactionOptions, ConnectOptions, DeleteOptions, EventType, Txn, TxnOp, WatchOptions,
 };
+use harness::server::{Server, eventually};
 use std::path::Path;
 use std::time::{Duration, Instant};
 

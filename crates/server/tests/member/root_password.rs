@@ -3,9 +3,9 @@
 use std::fs;
 use std::path::Path;
 
-use crate::harness::cluster::Cluster;
-use crate::harness::server::{Invocation, Server, location_flags};
-use crate::harness::{PATIENT, Ports, etcdctl, run};
+use harness::cluster::Cluster;
+use harness::server::{Invocation, Server, location_flags};
+use harness::{PATIENT, Ports, etcdctl, run};
 
 const LOGIN: &str = "--user=root:s3cret";
 const STAYS_OFF: &str = "authentication stays off";

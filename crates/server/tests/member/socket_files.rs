@@ -1,7 +1,7 @@
 //! Listeners on Unix sockets.
-use crate::harness::{Member, Ports, balsa, etcdctl, run, servers_3_7};
 use cluster::http::Request;
 use cluster::process;
+use harness::{Member, Ports, balsa, etcdctl, run, servers_3_7};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
@@ -68,7 +68,7 @@ fn peers_and_metrics_can_use_unix_sockets() {
 #[test]
 fn start_fails_if_a_socket_cannot_be_created() {
     let dir = tempfile::tempdir().expect("temporary directory");
-    let peers = format!("--listen-peer-urls=http://127.0.0.1:{}", crate::harness::free_port());
+    let peers = format!("--listen-peer-urls=http://127.0.0.1:{}", harness::free_port());
     let error = |url: &str| {
         let mut command = process::command(balsa());
         command.current_dir(dir.path());

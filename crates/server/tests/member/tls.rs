@@ -13,9 +13,9 @@ use cluster::{Process, process};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::harness::pki::{TestCa, Usage, openssl};
-use crate::harness::server::eventually;
-use crate::harness::{WAIT_MAX, balsa, etcdctl, free_port, http_get, or_fail, servers_3_7};
+use harness::pki::{TestCa, Usage, openssl};
+use harness::server::eventually;
+use harness::{WAIT_MAX, balsa, etcdctl, free_port, http_get, or_fail, servers_3_7};
 
 const CONNECTIONS: &str = include_str!("../../testdata/tls/connections.tsv");
 const BAD_FILES: &str = include_str!("../../testdata/tls/bad-files.tsv");
@@ -180,7 +180,7 @@ impl Server {
     /// Returns the next line about a rejected connection: the names in the certificate, and the error.
     fn refusal(&self) -> (String, String) {
         let start = Instant::now();
-        while start.elapsed() < crate::harness::WAIT_MAX {
+        while start.elapsed() < harness::WAIT_MAX {
             for line in self.log().iter().skip(self.seen.get()) {
                 self.seen.set(self.seen.get() + 1);
                 let message = line["msg"].as_str().unwrap_or_default();

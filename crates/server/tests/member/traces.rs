@@ -19,8 +19,8 @@ use tonic::transport::server::TcpIncoming;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::harness::server::{Invocation, eventually_async, location_flags};
-use crate::harness::{Member, Ports, balsa, free_port, run, servers_3_7};
+use harness::server::{Invocation, eventually_async, location_flags};
+use harness::{Member, Ports, balsa, free_port, run, servers_3_7};
 
 const SAMPLED: &str = "00-11111111111111111111111111111111-2222222222222222-01";
 const NOT_SAMPLED: &str = "00-11111111111111111111111111111111-2222222222222222-00";

@@ -4,11 +4,11 @@ use client::{Client, Options, range};
 use proto::authpb::Permission;
 use proto::etcdserverpb::*;
 
-use crate::harness::http::Endpoint;
-use crate::harness::http_get;
-use crate::harness::server::eventually_async;
 use crate::proxy::fixture::{Setup, connect, put, watch_of};
 use crate::proxy::watches::Stream;
+use harness::http::Endpoint;
+use harness::http_get;
+use harness::server::eventually_async;
 
 const PASSWORD: &str = "the-password";
 

@@ -7,8 +7,8 @@ use client::{Client, Options};
 use proto::etcdserverpb::{PutRequest, WatchCreateRequest};
 use tempfile::TempDir;
 
-pub use crate::harness::proxy::Proxy;
-use crate::harness::server::Server;
+pub use harness::proxy::Proxy;
+use harness::server::Server;
 
 /// Time after which a step that should succeed fails the test.
 pub const PATIENCE: Duration = cluster::WAIT_MAX;

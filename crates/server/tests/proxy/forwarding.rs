@@ -6,10 +6,10 @@ use proto::etcdserverpb::*;
 use proto::v3electionpb as election;
 use proto::v3lockpb::{LockRequest, UnlockRequest};
 
-use crate::harness::grpc::Connection;
-use crate::harness::http::Endpoint;
-use crate::harness::server::eventually_async;
 use crate::proxy::fixture::{Proxy, Setup, put};
+use harness::grpc::Connection;
+use harness::http::Endpoint;
+use harness::server::eventually_async;
 
 #[tokio::test]
 async fn errors_keep_code_and_text_and_an_empty_operation_does_no_harm() {
@@ -132,7 +132,7 @@ async fn each_keep_alive_is_answered_also_after_the_client_has_closed_its_side()
 #[tokio::test]
 async fn keep_alive_outlasts_each_member_but_a_lease_does_not_outlast_its_client() {
     use prost::Message;
-    let mut cluster = crate::harness::cluster::Cluster::start_balsa(3, &[]);
+    let mut cluster = harness::cluster::Cluster::start_balsa(3, &[]);
     let proxy = Proxy::start("grpc-proxy", &cluster.endpoints().join(","), &[]);
     let client = proxy.client().await;
     client.lease_grant(LeaseGrantRequest { ttl: 600, id: 1 }).await.unwrap();

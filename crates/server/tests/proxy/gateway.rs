@@ -3,8 +3,8 @@
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 
-use crate::harness::free_port;
 use crate::proxy::fixture::{PATIENCE, Proxy};
+use harness::free_port;
 
 /// Starts a server that responds with its name and the request, after the client has closed its side.
 fn serve(name: &'static str, port: u16) -> String {

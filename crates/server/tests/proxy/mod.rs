@@ -9,9 +9,6 @@ mod fixture;
 mod forwarding;
 mod gateway;
 mod operation;
-#[allow(dead_code, reason = "shared with the tests of the client")]
-#[path = "../../../client/tests/retries/script.rs"]
-mod script;
 mod watches;
 
 use std::ops::Deref;

@@ -4,12 +4,12 @@ use client::{Options, range};
 use proto::etcdserverpb::*;
 use tempfile::TempDir;
 
-use crate::harness::grpc::Connection;
-use crate::harness::http::Endpoint;
-use crate::harness::pki::{TestCa, Usage};
-use crate::harness::server::{Server, eventually, eventually_async, location_flags};
-use crate::harness::{Ports, balsa, free_port, http_get, run};
 use crate::proxy::fixture::{Proxy, Setup, connect, put, start_member};
+use harness::grpc::Connection;
+use harness::http::Endpoint;
+use harness::pki::{TestCa, Usage};
+use harness::server::{Server, eventually, eventually_async, location_flags};
+use harness::{Ports, balsa, free_port, http_get, run};
 
 #[test]
 fn invalid_command_lines_are_refused_with_the_reason() {
@@ -149,7 +149,7 @@ async fn both_sides_use_tls_with_client_certificates() {
         ("key-file", named.key.clone()),
         ("trusted-ca-file", ca_file.clone()),
     ]);
-    let member = Server::run(&data_dir, ports, &crate::harness::server::Invocation::flags(&flags));
+    let member = Server::run(&data_dir, ports, &harness::server::Invocation::flags(&flags));
     let upstream = ["--cacert", &ca_file, "--cert", &nameless.cert, "--key", &nameless.key];
     let listener = ["--trusted-ca-file", &ca_file, "--cert-file", &named.cert, "--key-file", &named.key];
     let proxy = Proxy::start("grpc-proxy", &url, &[upstream, listener].concat());
@@ -182,7 +182,7 @@ async fn both_sides_use_tls_with_client_certificates() {
     std::fs::copy(&named.key, &nameless.key).unwrap();
     drop(member);
     let client = renamed.client().await;
-    let _member = Server::run(&data_dir, ports, &crate::harness::server::Invocation::flags(&flags));
+    let _member = Server::run(&data_dir, ports, &harness::server::Invocation::flags(&flags));
     tokio::spawn(async move { while client.range(range::key("k")).await.is_err() {} });
     renamed.wait_log("non empty Common Name (root)");
 

@@ -9,8 +9,8 @@ use tokio::sync::mpsc;
 use tonic::transport::Endpoint;
 use tonic::{Status, Streaming};
 
-use crate::harness::server::{Server, eventually_async};
 use crate::proxy::fixture::{PATIENCE, Proxy, Setup, connect, put, start_member, watch_of};
+use harness::server::{Server, eventually_async};
 
 /// A watch stream on a connection of its own. It shows all responses, and does not resume.
 pub struct Stream {
@@ -195,7 +195,7 @@ async fn old_and_new_watchers_leave_a_frozen_endpoint() {
 
 #[tokio::test]
 async fn watch_tries_the_other_members_before_its_client_hears_of_a_missing_leader() {
-    use super::script::{NO_LEADER, Server};
+    use fixtures::scripted_server::{NO_LEADER, Server};
     let (cut_off, healthy) = (Server::start(&[NO_LEADER; 99]).await, Server::start(&[]).await);
     let proxy = Proxy::start("grpc-proxy", &format!("{},{}", cut_off.address, healthy.address), &[]);
     let (_, response) = Stream::open(proxy.port, None, watch_of("k")).await;

@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use crate::harness::cluster::Cluster;
-use crate::harness::small_disk::SmallDisk;
-use crate::harness::{WAIT_MAX, balsa, go_etcd, run};
+use harness::cluster::Cluster;
+use harness::small_disk::SmallDisk;
+use harness::{WAIT_MAX, balsa, go_etcd, run};
 
 #[test]
 #[ignore = "external: root"]

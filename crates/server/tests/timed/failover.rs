@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use crate::harness::cluster::Cluster;
-use crate::harness::load::Load;
-use crate::harness::server::eventually;
-use crate::harness::{WAIT_MAX, balsa, go_etcd, long_tests_enabled};
 use etcd_client::{Client, ConnectOptions};
+use harness::cluster::Cluster;
+use harness::load::Load;
+use harness::server::eventually;
+use harness::{WAIT_MAX, balsa, go_etcd, long_tests_enabled};
 use tokio::sync::mpsc;
 
 /// Interval at which new writes are sent, regardless of the result of previous ones.

@@ -2,9 +2,9 @@
 
 use etcd_client::Client;
 
-use crate::harness::cluster::Cluster;
-use crate::harness::http_get;
-use crate::harness::server::eventually_async;
+use harness::cluster::Cluster;
+use harness::http_get;
+use harness::server::eventually_async;
 
 fn metric(port: u16, name: &str) -> u64 {
     let page = http_get(port, "/metrics").expect("metrics");

@@ -3,10 +3,10 @@
 
 use std::time::{Duration, Instant};
 
-use crate::harness::cluster::Cluster;
-use crate::harness::load::Load;
-use crate::harness::small_disk::SmallDisk;
-use crate::harness::{WAIT_MAX, long_tests_enabled, or_fail};
+use harness::cluster::Cluster;
+use harness::load::Load;
+use harness::small_disk::SmallDisk;
+use harness::{WAIT_MAX, long_tests_enabled, or_fail};
 
 /// Number of the member with a small disk.
 const SMALL_DISK_MEMBER: usize = 0;

@@ -4,11 +4,11 @@ use std::net::TcpStream;
 
 use serde_json::Value;
 
-use crate::harness::balsa;
-use crate::harness::cluster::Cluster;
-use crate::harness::health::{details, get, number, peer};
-use crate::harness::server::eventually;
-use crate::harness::small_disk::SmallDisk;
+use harness::balsa;
+use harness::cluster::Cluster;
+use harness::health::{details, get, number, peer};
+use harness::server::eventually;
+use harness::small_disk::SmallDisk;
 
 /// Starts a cluster whose first member has a disk that can be frozen.
 fn start_freezable(members: usize) -> Cluster {

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use cluster::http::Request;
 
-use crate::harness::cluster::Cluster;
-use crate::harness::server::eventually;
+use harness::cluster::Cluster;
+use harness::server::eventually;
 
 #[test]
 #[ignore = "slow: runs alone"]

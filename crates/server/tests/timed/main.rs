@@ -1,10 +1,6 @@
 //! Tests of failover and stalls. They run one at a time, with production's timers or their own (`cluster::timers`).
 #![allow(clippy::await_holding_lock, reason = "each test keeps the others out, and has its own runtime")]
 
-#[path = "../harness/mod.rs"]
-#[allow(unused_imports, reason = "the other test program uses these exports")]
-mod harness;
-
 mod disk;
 mod failover;
 mod fairness;

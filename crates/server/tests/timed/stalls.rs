@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use crate::harness::cluster::Cluster;
-use crate::harness::server::eventually;
-use crate::harness::{http_get, run};
+use harness::cluster::Cluster;
+use harness::server::eventually;
+use harness::{http_get, run};
 
 #[test]
 #[ignore = "slow: runs alone"]

@@ -6,10 +6,10 @@ use bytes::Bytes;
 use prost::Message as _;
 use proto::etcdserverpb as pb;
 
-use crate::harness::WAIT_MAX;
-use crate::harness::cluster::Cluster;
-use crate::harness::grpc::{Connection, Transport};
-use crate::harness::server::{eventually, eventually_async};
+use harness::WAIT_MAX;
+use harness::cluster::Cluster;
+use harness::grpc::{Connection, Transport};
+use harness::server::{eventually, eventually_async};
 
 const PUT: &str = "/etcdserverpb.KV/Put";
 const ADMITTED: &str = "etcdserver: key is not provided";

@@ -5,7 +5,7 @@ use std::path::Path;
 use cluster::reference::{self, Release};
 use cluster::{external, guide};
 
-use crate::harness::{balsa, etcdctl};
+use harness::{balsa, etcdctl};
 
 /// Runs a script after `hosts.sh`. `more_tools` are further programs on its path.
 fn run(script: &str, more_tools: &[(&str, &Path)]) {

@@ -17,7 +17,7 @@ fn zero_first_pages(path: &Path) {
 
 fn copy(from: &Path, to: &Path) {
     let paths = [from, to].map(|path| path.to_str().expect("a text"));
-    assert_eq!(crate::harness::run(Path::new("cp"), &["-a", paths[0], paths[1]], "").code, Some(0));
+    assert_eq!(harness::run(Path::new("cp"), &["-a", paths[0], paths[1]], "").code, Some(0));
 }
 
 /// Keeps a copy of the files of a running member.
@@ -78,7 +78,7 @@ fn lone_member_starts_after_a_salvage_beside_its_process() {
     cluster.wait_log(0, OFFER);
 
     let etcdutl = ::cluster::reference::etcdutl(&balsa());
-    let salvage = crate::harness::run(&etcdutl, &["salvage", dir.to_str().unwrap(), "--in-place"], "");
+    let salvage = harness::run(&etcdutl, &["salvage", dir.to_str().unwrap(), "--in-place"], "");
     assert_eq!(salvage.code, Some(0), "{}", salvage.err);
     wait_voters(&cluster, 1);
     assert_eq!(cluster.ctl(0, &["get", "key"]), "key\nvalue\n");

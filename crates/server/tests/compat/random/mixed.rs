@@ -12,9 +12,9 @@ use tokio::runtime::Runtime;
 use super::classes::{self, Class, Facts};
 use super::requests::{self, Call, PASSWORD, call};
 use super::steps::{Action, Caller, Keys, Op, Plan, ROLES, ROOT, Step, USERS};
-use crate::harness::cluster::Cluster;
-use crate::harness::grpc::{Connection, Transport};
-use crate::harness::{WAIT_MAX, balsa, client_runtime, go_etcd};
+use harness::cluster::Cluster;
+use harness::grpc::{Connection, Transport};
+use harness::{WAIT_MAX, balsa, client_runtime, go_etcd};
 
 /// A member that misses this many entries needs a snapshot.
 const LAG_ENTRIES: usize = 50;

@@ -8,8 +8,8 @@ use std::net::TcpStream;
 
 use http2::hpack::{self, Decoder};
 
-use crate::harness::WAIT_MAX;
-use crate::harness::grpc::with_plain_spaces;
+use harness::WAIT_MAX;
+use harness::grpc::with_plain_spaces;
 
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;

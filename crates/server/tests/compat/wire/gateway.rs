@@ -7,8 +7,8 @@ use serde_json::json;
 
 use super::http_client::Connection;
 use super::script::{BURST, LARGE_REQUESTS, SIZES, base64, put};
-use crate::harness::cluster::Cluster;
-use crate::harness::recording::{Cell, Table};
+use harness::cluster::Cluster;
+use harness::recording::{Cell, Table};
 
 const RANGE: &str = "POST /v3/kv/range";
 const KEY: &str = r#"{"key":"YQ=="}"#;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use cluster::http::{Request, Response, read_bytes, read_chunk};
 use serde_json::Value;
 
-use crate::harness::WAIT_MAX;
+use harness::WAIT_MAX;
 
 const FINAL: u8 = 0x80;
 const MASKED: u8 = 0x80;

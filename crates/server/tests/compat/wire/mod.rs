@@ -13,7 +13,7 @@ use std::path::Path;
 
 use proto::methods::Method;
 
-use crate::harness::recording::{Recording, Table};
+use harness::recording::{Recording, Table};
 use script::{Route, Script};
 
 const RECORDING: Recording = Recording("compat/wire");
@@ -39,7 +39,7 @@ fn recording_has_a_success_and_an_error_of_each_method() {
     let recording = RECORDING.go();
     for method in Method::ALL {
         let has_failed = |case: &str| {
-            let cell = crate::harness::recording::Cell::new(script::name(method), case, "member");
+            let cell = harness::recording::Cell::new(script::name(method), case, "member");
             let frames = recording.get(&cell).unwrap_or_else(|| panic!("{cell:?} is missing"));
             frames.contains("grpc-status=") && !frames.contains("grpc-status=0")
         };

@@ -10,11 +10,11 @@ use proto::v3electionpb::CampaignResponse;
 use serde_json::{Value, json};
 
 use super::client::Call;
-use crate::harness::cluster::Cluster;
-use crate::harness::gateway::request_from_json;
-use crate::harness::proxy::Proxy;
-use crate::harness::recording::{Cell, Table};
-use crate::harness::server::eventually;
+use harness::cluster::Cluster;
+use harness::gateway::request_from_json;
+use harness::proxy::Proxy;
+use harness::recording::{Cell, Table};
+use harness::server::eventually;
 
 const LEASE: i64 = 7;
 pub const BURST: usize = 20;

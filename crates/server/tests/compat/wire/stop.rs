@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use super::client::Call;
 use super::gateway;
 use super::script::{base64, encode, name};
-use crate::harness::cluster::Cluster;
-use crate::harness::recording::{Cell, Table};
+use harness::cluster::Cluster;
+use harness::recording::{Cell, Table};
 
 /// Go etcd sends no GOAWAY while a stream of the gateway is open, so each kind has a member of its own.
 pub fn observe(server: &Path) -> Table {

@@ -17,9 +17,9 @@ use proto::methods::Method;
 use serde_json::{Value, json};
 
 use super::tools::{self, Tools};
-use crate::harness::grpc::{Connection, ResponseStream, Transport};
-use crate::harness::recording::{Cell, Table};
-use crate::harness::{WAIT_MAX, gateway};
+use harness::grpc::{Connection, ResponseStream, Transport};
+use harness::recording::{Cell, Table};
+use harness::{WAIT_MAX, gateway};
 
 pub const LEASE: i64 = 7;
 pub const PASSWORD: &str = "secret";

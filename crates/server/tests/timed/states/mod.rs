@@ -7,7 +7,7 @@ mod waiting;
 
 use std::path::Path;
 
-use crate::harness::recording::{Recording, Table};
+use harness::recording::{Recording, Table};
 use scene::{STATES, Scene};
 
 const RECORDING: Recording = Recording("timed/states");

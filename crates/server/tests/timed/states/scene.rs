@@ -11,10 +11,10 @@ use serde_json::{Value, json};
 use super::clients::{Clients, KEY, LEASE, PASSWORD};
 use super::tools::Tools;
 use super::waiting::{HOLDER, Waiting, base64};
-use crate::harness::cluster::Cluster;
-use crate::harness::recording::Table;
-use crate::harness::server::eventually;
-use crate::harness::{http_get, or_fail};
+use harness::cluster::Cluster;
+use harness::recording::Table;
+use harness::server::eventually;
+use harness::{http_get, or_fail};
 
 /// After this time, no timer of either server changes how a state looks.
 const SETTLING_TIME: Duration = Duration::from_secs(10);

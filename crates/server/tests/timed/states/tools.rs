@@ -9,9 +9,9 @@ use cluster::{Process, process};
 use tempfile::NamedTempFile;
 
 use super::clients::PASSWORD;
-use crate::harness::proxy::Proxy;
-use crate::harness::recording::{BY_CHANCE, Cell, Table};
-use crate::harness::{balsa, etcdctl, or_fail};
+use harness::proxy::Proxy;
+use harness::recording::{BY_CHANCE, Cell, Table};
+use harness::{balsa, etcdctl, or_fail};
 
 pub const ETCDCTL: &str = "etcdctl";
 pub const PROXY: &str = "proxy";

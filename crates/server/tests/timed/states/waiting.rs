@@ -17,10 +17,10 @@ use tokio::sync::watch;
 use super::clients::{LEASE, read_http};
 use super::scene::Scene;
 use super::tools::{self, Tools};
-use crate::harness::grpc::{Connection, ResponseStream, Transport};
-use crate::harness::recording::{Cell, Table};
-use crate::harness::server::eventually;
-use crate::harness::{WAIT_MAX, gateway};
+use harness::grpc::{Connection, ResponseStream, Transport};
+use harness::recording::{Cell, Table};
+use harness::server::eventually;
+use harness::{WAIT_MAX, gateway};
 
 pub const HOLDER: i64 = 9;
 /// etcdctl renews this lease every 8 s.

@@ -78,7 +78,7 @@ impl Recording {
     }
 
     fn path(&self, file: &str) -> PathBuf {
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("tests").join(self.0).join(file)
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../server/tests").join(self.0).join(file)
     }
 
     fn read(&self, file: &str) -> String {

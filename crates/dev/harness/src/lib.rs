@@ -1,5 +1,11 @@
-//! Helpers for tests with real processes: paths of programs, starting and killing members, running etcdctl.
-#![allow(dead_code, reason = "each of the two test programs uses a part")]
+//! Helpers for the tests of the server, which use real processes: paths of programs, starting and killing members, running etcdctl.
+#![allow(
+    missing_docs,
+    clippy::unwrap_used,
+    clippy::print_stdout,
+    clippy::print_stderr,
+    reason = "only tests use this crate"
+)]
 
 pub mod cluster;
 pub mod gateway;
@@ -9,7 +15,6 @@ pub mod history;
 pub mod http;
 pub mod latency_probe;
 pub mod load;
-pub mod name_server;
 pub mod proxy;
 pub mod recording;
 pub mod replace;
@@ -52,13 +57,23 @@ pub fn balsa() -> PathBuf {
     etcdctl();
     // Under `cargo test`, tests with hundreds of connections share one process.
     cli::file_limit::raise();
-    std::env::var_os("BALSA_ETCD").map_or_else(|| PathBuf::from(env!("CARGO_BIN_EXE_etcd")), PathBuf::from)
+    std::env::var_os("BALSA_ETCD").map_or_else(built_server, PathBuf::from)
+}
+
+/// Returns the server that has been built with the running test.
+fn built_server() -> PathBuf {
+    std::env::var_os("CARGO_BIN_EXE_etcd").expect("cargo or nextest runs the test").into()
+}
+
+/// Returns the directory in `target` that keeps downloaded programs between runs.
+fn download_dir() -> String {
+    built_server().parent().expect("the folder of a profile").with_file_name("tmp").display().to_string()
 }
 
 /// Returns the path of Balsa's client.
 pub fn etcdctl() -> &'static Path {
     static ETCDCTL: OnceLock<PathBuf> = OnceLock::new();
-    ETCDCTL.get_or_init(|| ::cluster::reference::etcdctl(Path::new(env!("CARGO_BIN_EXE_etcd"))))
+    ETCDCTL.get_or_init(|| ::cluster::reference::etcdctl(&built_server()))
 }
 
 /// Returns whether long versions of tests should run. Only these check timings, which depend on the machine.
@@ -71,7 +86,7 @@ pub use ::cluster::{Ports, WAIT_MAX, free_port, http_get, namespace, pki};
 
 /// Returns the Go etcd to compare with: the one that `ETCD_GO` names, or 3.5.1.
 pub fn go_etcd() -> &'static Reference {
-    Reference::find(env!("CARGO_TARGET_TMPDIR"))
+    Reference::find(&download_dir())
 }
 
 /// Returns the servers on which a test checks recorded results of etcd 3.7: Balsa, and the Go etcd that `ETCD_GO` names
@@ -83,7 +98,7 @@ pub fn servers_3_7() -> Vec<PathBuf> {
 
 /// Returns Go etcd 3.5.1, which is downloaded once into `target/reference`.
 pub fn go_etcd_3_5_1() -> &'static Reference {
-    Reference::etcd_3_5_1(env!("CARGO_TARGET_TMPDIR"))
+    Reference::etcd_3_5_1(&download_dir())
 }
 
 /// A running member whose methods panic instead of failing.
