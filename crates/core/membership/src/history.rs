@@ -1,6 +1,6 @@
 //! Tells whether a cluster has all that a stopped member has committed. Only then may its files make way for a copy.
 
-use bootstrap::{Beginning, Sameness};
+use replica::bootstrap::{Beginning, Sameness};
 
 use crate::{Answers, Running};
 

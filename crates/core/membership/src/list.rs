@@ -20,7 +20,7 @@ pub struct Listed {
 impl Listed {
     /// Returns whether this entry means `member`. URLs decide, because a member has no name until it has started.
     pub fn is(&self, member: &Member) -> bool {
-        bootstrap::same_urls(&self.peer_urls, &member.peer_urls)
+        replica::bootstrap::same_urls(&self.peer_urls, &member.peer_urls)
     }
 
     /// Returns whether this entry cannot be added while `member` is there.
@@ -57,9 +57,9 @@ impl List {
         }
 
         let cluster = pairs.join(",");
-        let named = bootstrap::parse(&cluster).map_err(|error| error.to_string())?;
-        let members =
-            bootstrap::members(named, "").map_err(|_| "it has a URL twice; give each member its own")?;
+        let named = replica::bootstrap::parse(&cluster).map_err(|error| error.to_string())?;
+        let members = replica::bootstrap::members(named, "")
+            .map_err(|_| "it has a URL twice; give each member its own")?;
         let mut list = Vec::from_iter(
             members.into_iter().map(|Member { name, peer_urls, .. }| Listed { name, peer_urls }),
         );

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use bootstrap::Beginning;
+use replica::bootstrap::Beginning;
 use serde::{Deserialize, Serialize};
 use store::Member;
 

@@ -138,19 +138,20 @@ pub fn heard(view: &View) -> Vec<String> {
 /// entries anew, but its cluster has other members.
 fn recovery_code(view: &View, (term, index): (u64, u64)) -> String {
     let numbers = view.members.iter().map(|member| member.id).chain([view.cluster, view.own, term, index]);
-    let hash = bootstrap::member_id(&Vec::from_iter(numbers.map(|number| format!("{number},"))), "", None);
+    let hash =
+        replica::bootstrap::member_id(&Vec::from_iter(numbers.map(|number| format!("{number},"))), "", None);
     format!("{RECOVER}{:08x}", hash >> 32)
 }
 
 /// Returns the code that orders a restore. It expires when the restored cluster begins the next timeline. That
 /// may take long, so a member must not obey a code that was in the file before it began to wait.
 pub fn restore_code(backup_url: &str, last_timeline: u64) -> String {
-    format!("{RESTORE}{last_timeline}-{:04x}", bootstrap::member_id(&[], backup_url, None) >> 48)
+    format!("{RESTORE}{last_timeline}-{:04x}", replica::bootstrap::member_id(&[], backup_url, None) >> 48)
 }
 
 /// Returns the code that approves a salvage with this `preview`, after this many `earlier` rescues of the directory.
 pub fn salvage_code(preview: &str, earlier: usize) -> String {
-    format!("{SALVAGE}{:08x}", bootstrap::member_id(&[earlier.to_string()], preview, None) >> 32)
+    format!("{SALVAGE}{:08x}", replica::bootstrap::member_id(&[earlier.to_string()], preview, None) >> 32)
 }
 
 /// Returns a member that keeps `own` from offering a restore or a salvage, because it may have data.

@@ -34,6 +34,7 @@ mod access;
 mod apply;
 mod backup_wait;
 mod batch;
+pub mod bootstrap;
 mod catch_up;
 mod consensus;
 mod data;

@@ -78,7 +78,6 @@ const SERVING: &[&str] = &[
     "tls",
     "objects",
     "logging",
-    "bootstrap",
 ];
 
 /// Crates that may read the clock.

@@ -119,8 +119,8 @@ impl Config {
     ///
     /// # Errors
     /// A URL is invalid. The text is etcd's.
-    pub fn initial_members(&self) -> Result<BTreeMap<&str, Vec<Url>>, bootstrap::Error> {
-        bootstrap::parse(&self.initial_cluster)
+    pub fn initial_members(&self) -> Result<BTreeMap<&str, Vec<Url>>, replica::bootstrap::Error> {
+        replica::bootstrap::parse(&self.initial_cluster)
     }
 }
 

@@ -15,9 +15,9 @@ pub enum Error {
     #[error("{0}")]
     Config(String),
     #[error("error setting up initial cluster: {0}")]
-    InvalidList(bootstrap::Error),
+    InvalidList(replica::bootstrap::Error),
     #[error(transparent)]
-    InitialCluster(#[from] bootstrap::Error),
+    InitialCluster(#[from] replica::bootstrap::Error),
     #[error("cannot fetch cluster info from peer urls: {0}")]
     NoAnswer(String),
     #[error("error validating peerURLs {cluster}: {reason}")]

@@ -91,7 +91,10 @@ impl Opener {
 pub(crate) fn plan_first_start(config: &Config, joined: Option<&Cluster>) -> Result<FirstStart, Error> {
     let Some(cluster) = joined else {
         let (initial, member) = new_cluster(config)?;
-        return Ok(FirstStart::Create(Ids { member, cluster: bootstrap::cluster_id(&initial) }, initial));
+        return Ok(FirstStart::Create(
+            Ids { member, cluster: replica::bootstrap::cluster_id(&initial) },
+            initial,
+        ));
     };
 
     let initial = initial_members(config)?;

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use bootstrap::{Retry, same_addresses, same_urls};
 use engine::own_version;
 use engine::peer::client::Dialer;
 use engine::peer::rpc_client::{self, Cluster};
 use logging as log;
 use nonblocking::net::lookup_blocking;
+use replica::bootstrap::{Retry, same_addresses, same_urls};
 use settings::Config;
 use store::{Member, Version};
 

@@ -33,7 +33,7 @@ mod tests;
 mod unusable;
 pub mod wait;
 
-pub use bootstrap::Error as InitialClusterError;
+pub use replica::bootstrap::Error as InitialClusterError;
 
 pub use self::check::check;
 pub use self::error::Error;

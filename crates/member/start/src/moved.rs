@@ -19,9 +19,9 @@ pub fn check(config: &Config, id: u64, stored: &Members, dialer: &Dialer) -> Res
 
     let advertised = Vec::from_iter(config.advertise_peer_urls.iter().map(ToString::to_string));
     let listed = super::initial_members(config).unwrap_or_default();
-    let is_listed = listed
-        .iter()
-        .any(|member| member.name == config.name && bootstrap::same_urls(&member.peer_urls, &advertised));
+    let is_listed = listed.iter().any(|member| {
+        member.name == config.name && replica::bootstrap::same_urls(&member.peer_urls, &advertised)
+    });
     if config.update_peer_urls && is_listed {
         dialer.restrict_to(listed.into_iter().flat_map(|member| member.peer_urls));
         return Ok(());
@@ -40,6 +40,10 @@ pub(crate) fn is_at(config: &Config, urls: &[String]) -> bool {
     let advertised = Vec::from_iter(config.advertise_peer_urls.iter().map(ToString::to_string));
     !config.has_own_peer_urls()
         || advertised.iter().any(|url| urls.contains(url))
-        || bootstrap::same_addresses(&advertised, urls, nonblocking::net::lookup_blocking, &|_, _| false)
-            == Ok(true)
+        || replica::bootstrap::same_addresses(
+            &advertised,
+            urls,
+            nonblocking::net::lookup_blocking,
+            &|_, _| false,
+        ) == Ok(true)
 }

@@ -470,7 +470,7 @@ fn put_new_cluster(situation: &mut Situation, initial: &[Member], config: &Confi
         |member: &Member| Listed { name: member.name.trim().into(), peer_urls: member.peer_urls.clone() };
     situation.others = initial.iter().filter(|member| Some(*member) != own).map(listed).collect();
     situation.new_cluster =
-        own.map(|own| NewCluster { id: bootstrap::cluster_id(initial), own: own.clone() });
+        own.map(|own| NewCluster { id: replica::bootstrap::cluster_id(initial), own: own.clone() });
 }
 
 fn is_local(url: &Url) -> bool {

@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use bootstrap::Beginning;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use grpc::response_body::Body;
 use http::{Request, Response, StatusCode};
 use membership::{Answer, Answers, Bootstrap, List, Report, Running, State};
+use replica::bootstrap::Beginning;
 
 use engine::end::StartError;
 use engine::peer::client::Dialer;

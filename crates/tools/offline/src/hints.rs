@@ -12,7 +12,7 @@ pub fn find(failure: &Failure) -> Option<&'static str> {
         restore::Error::NotEmpty(_) => {
             Some("a restore overwrites nothing; name a new directory, or stop the member and move this one away")
         }
-        restore::Error::Members(bootstrap::Error::UnknownName(_)) => Some(
+        restore::Error::Members(replica::bootstrap::Error::UnknownName(_)) => Some(
             "list this member in --initial-cluster, as NAME=PEER-URL, and give that URL in --initial-advertise-peer-urls",
         ),
         _ => None,

@@ -215,12 +215,13 @@ pub fn edit(
     backend.commit().map_err(failed)?;
 
     let given_id = options.identity.as_ref().map(|identity| identity.cluster_id);
-    let known_id = given_id.or_else(|| options.has_go_cluster_id.then(|| bootstrap::cluster_id(members)));
+    let known_id =
+        given_id.or_else(|| options.has_go_cluster_id.then(|| replica::bootstrap::cluster_id(members)));
     let checked_id = match known_id {
         Some(id) => store::Store::inspect(backend).map(|_| id),
         None => store::Store::inspect_and_hash(backend).map(|keys| {
             let contents = [revision.cast_unsigned(), options.revision_bump, keys.into()];
-            bootstrap::restored_cluster_id(members, contents.map(u64::to_be_bytes).as_flattened())
+            replica::bootstrap::restored_cluster_id(members, contents.map(u64::to_be_bytes).as_flattened())
         }),
     };
     let cluster_id = checked_id.map_err(|error| Error::content(&options.snapshot, error))?;

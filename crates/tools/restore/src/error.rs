@@ -11,7 +11,7 @@ pub enum Error {
     Canceled,
     /// The members of the new cluster are invalid, or do not include the member to create.
     #[error("{0}")]
-    Members(bootstrap::Error),
+    Members(replica::bootstrap::Error),
     /// The data directory has files.
     #[error("data-dir {} not empty or could not be read", golang::quote(.0))]
     NotEmpty(String),

@@ -20,7 +20,7 @@ pub fn create(
 ) -> Result<(), Error> {
     let mut wal = Wal::create(Arc::new(OsDisk), dir, metadata, wal::Options::default())?;
     let voters: Vec<MemberId> = members.iter().map(|member| MemberId(member.id)).collect();
-    bootstrap::seed(&mut wal, members, voters[0])?;
+    replica::bootstrap::seed(&mut wal, members, voters[0])?;
 
     let list = members.iter().map(|member| (member.id, member.clone())).collect();
     let snapshot = Snapshot {

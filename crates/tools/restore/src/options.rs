@@ -62,7 +62,7 @@ impl Options {
     /// # Errors
     /// Returns [`Error::Members`] if a URL occurs twice, or if no member has the name.
     pub fn local_member(&self) -> Result<Member, Error> {
-        bootstrap::find_member(&self.initial_members()?, &self.name).cloned().map_err(Error::Members)
+        replica::bootstrap::find_member(&self.initial_members()?, &self.name).cloned().map_err(Error::Members)
     }
 
     pub(crate) fn removed(&self) -> impl Iterator<Item = u64> {
@@ -78,6 +78,6 @@ impl Options {
             self.members.iter().map(|(name, urls)| (name.as_str(), urls.clone())).collect();
         // The id of a member is a hash of its sorted URLs.
         named.values_mut().for_each(|urls| urls.sort_by_key(Url::to_string));
-        bootstrap::members(named, &self.token).map_err(Error::Members)
+        replica::bootstrap::members(named, &self.token).map_err(Error::Members)
     }
 }

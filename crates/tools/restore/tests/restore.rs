@@ -5,10 +5,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use backend::{Backend, Bucket, Reader};
-use bootstrap::{Beginning, Sameness};
 use bytes::Bytes;
 use disk::{Disk, OsDisk};
 use golang::Url;
+use replica::bootstrap::{Beginning, Sameness};
 use restore::{Cancel, Error, Event, Options, restore};
 use sha2::{Digest, Sha256};
 

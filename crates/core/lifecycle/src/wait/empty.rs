@@ -130,7 +130,8 @@ fn join(new: &NewCluster, statements: &[Statement<'_>]) -> Option<Action> {
     let mut refusal = None;
     for (other, running) in clusters() {
         let members = &running.members;
-        let Some(listed) = members.iter().find(|member| bootstrap::same_urls(&member.peer_urls, peer_urls))
+        let Some(listed) =
+            members.iter().find(|member| replica::bootstrap::same_urls(&member.peer_urls, peer_urls))
         else {
             refusal = Some(format!(
                 "the cluster of {other} does not list this member; run there: etcdctl member add {name} --learner --peer-urls={}",

@@ -1,8 +1,8 @@
 //! Tests of the rows, for the member m1.
 
-use bootstrap::Beginning;
 use membership::{Answer, Answers, Bootstrap, HOLD_MS, History, Report, Running, State};
 use replica::Finding;
+use replica::bootstrap::Beginning;
 
 use self::Expected::{Asks, Does, Waits};
 use super::*;

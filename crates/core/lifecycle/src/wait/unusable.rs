@@ -145,7 +145,8 @@ impl Waiter {
 fn is_move_listed(situation: &Situation) -> bool {
     let mut entries = situation.own_list().into_iter().flat_map(List::entries);
     entries.any(|listed| {
-        listed.name == situation.name && bootstrap::same_urls(&listed.peer_urls, &situation.peer_urls)
+        listed.name == situation.name
+            && replica::bootstrap::same_urls(&listed.peer_urls, &situation.peer_urls)
     })
 }
 
@@ -154,7 +155,8 @@ fn is_move_stored(situation: &Situation, history: &History) -> bool {
     let own_cluster = situation.answers.running().filter(|(_, running)| history.is_in_cluster_of(running));
     let mut members = own_cluster.flat_map(|(_, running)| &running.members);
     members.any(|member| {
-        Some(member.id) == history.id && bootstrap::same_urls(&member.peer_urls, &situation.peer_urls)
+        Some(member.id) == history.id
+            && replica::bootstrap::same_urls(&member.peer_urls, &situation.peer_urls)
     })
 }
 

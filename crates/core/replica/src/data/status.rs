@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use bootstrap::{Beginning, Sameness};
+use crate::bootstrap::{Beginning, Sameness};
 use raft::{Index, Loss, Term};
 use serde::{Deserialize, Serialize};
 

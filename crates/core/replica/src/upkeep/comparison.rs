@@ -8,8 +8,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::bootstrap::Sameness;
 use backend::SnapshotSource;
-use bootstrap::Sameness;
 use raft::Index;
 use store::{Digest, PinnedState};
 

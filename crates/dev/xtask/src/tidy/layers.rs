@@ -20,8 +20,8 @@ const LAYERS: &[&[&str]] = &[
     &["cli", "http1", "http2", "nonblocking"],
     // The simulator runs the layers from here on.
     &["backup", "lifecycle"],
-    &["membership", "replica"],
-    &["bootstrap"],
+    &["membership"],
+    &["replica"],
     &["store"],
     &["mvcc", "wal"],
     &["audit", "backend", "link", "node", "usage"],

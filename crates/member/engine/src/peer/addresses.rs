@@ -26,9 +26,10 @@ pub struct Addresses {
 impl Addresses {
     pub fn new(config: &Config, id: u64, members: &Members) -> Addresses {
         let text = |urls: &[golang::Url]| Vec::from_iter(urls.iter().map(ToString::to_string));
-        let is_own = |urls: &[String]| bootstrap::same_urls(urls, &text(&config.advertise_peer_urls));
+        let is_own =
+            |urls: &[String]| replica::bootstrap::same_urls(urls, &text(&config.advertise_peer_urls));
 
-        let listed = bootstrap::parse(&config.initial_cluster).unwrap_or_default();
+        let listed = replica::bootstrap::parse(&config.initial_cluster).unwrap_or_default();
         let mut listed =
             BTreeMap::from_iter(listed.into_iter().map(|(name, urls)| (name.to_owned(), text(&urls))));
         // A list with the old address of this member is outdated.

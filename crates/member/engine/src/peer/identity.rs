@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bootstrap::{Beginning, Sameness};
 use http::{HeaderMap, HeaderValue};
 use parking_lot::Mutex;
 use raft::MemberId;
 use replica::LogStatus;
+use replica::bootstrap::{Beginning, Sameness};
 use store::Version;
 
 use super::{Peers, parse_id};

@@ -31,8 +31,9 @@ async fn try_stored_urls(peers: &Peers, peer: &Peer) {
         return;
     }
 
-    let is_own =
-        |listed: &store::Member| listed.id == own.id.0 && bootstrap::same_urls(&listed.peer_urls, &own.urls);
+    let is_own = |listed: &store::Member| {
+        listed.id == own.id.0 && replica::bootstrap::same_urls(&listed.peer_urls, &own.urls)
+    };
     if members.list.values().any(is_own)
         && let Ok(cluster) =
             super::rpc_client::cluster(peers.dialer(), &member.peer_urls, INTERVAL, false, |_| true).await

@@ -18,7 +18,10 @@ pub fn has_other_peer_urls(engine: &Engine) -> bool {
     let members = engine.store().members();
     let advertised = &engine.peers().identity().urls;
     engine.config().has_own_peer_urls()
-        && members.list.get(&engine.id()).is_some_and(|own| !bootstrap::same_urls(&own.peer_urls, advertised))
+        && members
+            .list
+            .get(&engine.id())
+            .is_some_and(|own| !replica::bootstrap::same_urls(&own.peer_urls, advertised))
 }
 
 /// Returns whether this is the only member, although its flags list several.
@@ -85,7 +88,9 @@ async fn store_urls(engine: &Engine) {
     for &store::Member { id, peer_urls: ref stored, .. } in members.list.values() {
         let urls =
             if id == engine.id() { Some(peers.identity().urls.clone()) } else { peers.confirmed_urls(id) };
-        let Some(mut peer_urls) = urls.filter(|urls| !bootstrap::same_urls(urls, stored)) else { continue };
+        let Some(mut peer_urls) = urls.filter(|urls| !replica::bootstrap::same_urls(urls, stored)) else {
+            continue;
+        };
 
         // If members have exchanged their addresses, one of them first gets a placeholder.
         let is_taken = members

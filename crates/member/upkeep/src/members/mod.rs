@@ -6,7 +6,6 @@ pub mod recoveries;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bootstrap::Beginning;
 use engine::Engine;
 use engine::feature::{Feature, Route, health_field};
 use engine::status::Status;
@@ -19,6 +18,7 @@ use membership::{
 };
 use parking_lot::Mutex;
 use raft::{ConfChangeKind, MemberId};
+use replica::bootstrap::Beginning;
 
 use self::recoveries::Recoveries;
 use crate::members_file::{self, INTERVAL};
@@ -226,7 +226,7 @@ impl Members {
                 waiting = logged.or(Some((wait, Instant::now())));
             }
             Step::Add(Listed { name, peer_urls }) => {
-                let id = bootstrap::member_id(&peer_urls, "", Some(engine::unix_seconds()));
+                let id = replica::bootstrap::member_id(&peer_urls, "", Some(engine::unix_seconds()));
                 log::info!("adding a listed member as a learner", "name" = name, "member-id" = hex(id));
                 engine
                     .propose_member(store::Member { id, peer_urls, is_learner: true, ..Default::default() })

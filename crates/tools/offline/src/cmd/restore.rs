@@ -195,7 +195,7 @@ pub fn options(snapshot: PathBuf, flags: &Flags, settings: &MemberSettings) -> R
     let invalid = |text: String| Failure::new(code::GENERAL, text);
     let urls = flags.text("initial-advertise-peer-urls").split(',');
     let advertised = urls.map(Url::parse).collect::<Result<Vec<Url>, _>>().map_err(invalid)?;
-    let urls_by_name = bootstrap::parse(flags.text("initial-cluster"))?;
+    let urls_by_name = replica::bootstrap::parse(flags.text("initial-cluster"))?;
     let options = Options {
         snapshot,
         data_dir: match flags.text("data-dir") {
@@ -219,15 +219,15 @@ pub fn options(snapshot: PathBuf, flags: &Flags, settings: &MemberSettings) -> R
 }
 
 /// Checks that `local` has the advertised URLs. Waits for host names that cannot be resolved yet.
-fn check_advertised(local: &Member, advertised: &[Url]) -> Result<(), bootstrap::Error> {
-    let deadline = std::time::Instant::now() + bootstrap::RESOLVE_TIMEOUT;
+fn check_advertised(local: &Member, advertised: &[Url]) -> Result<(), replica::bootstrap::Error> {
+    let deadline = std::time::Instant::now() + replica::bootstrap::RESOLVE_TIMEOUT;
     let retry = |url: &Url, error: &io::Error| {
         let fields = [("url", url.to_string().into()), ("error", error.to_string().into())];
         log::warn(CALLER, "failed to resolve URL Host", &fields);
-        std::thread::sleep(bootstrap::RESOLVE_PAUSE);
+        std::thread::sleep(replica::bootstrap::RESOLVE_PAUSE);
         std::time::Instant::now() < deadline
     };
-    bootstrap::check_advertised(local, advertised, nonblocking::net::lookup_blocking, &retry)
+    replica::bootstrap::check_advertised(local, advertised, nonblocking::net::lookup_blocking, &retry)
 }
 
 /// Starts a thread that calls `cancel` and ends the process when the process is interrupted.

@@ -1,7 +1,7 @@
 //! The rows for a member that would begin a cluster.
 
-use bootstrap::Beginning;
 use membership::{Answer, HOLD_MS, Report, State};
+use replica::bootstrap::Beginning;
 
 use super::*;
 use crate::wait::NewCluster;

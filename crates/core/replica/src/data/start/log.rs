@@ -117,7 +117,7 @@ impl Log {
     /// Writes the first entries of a new cluster, which add its members. They are the same on all members, so they are
     /// committed from the start.
     pub fn seed(&mut self, members: &[store::Member]) -> Result<(), wal::Error> {
-        (self.hard_state, self.entries) = bootstrap::seed(&mut self.wal, members, MemberId::NONE)?;
+        (self.hard_state, self.entries) = crate::bootstrap::seed(&mut self.wal, members, MemberId::NONE)?;
         Ok(())
     }
 

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use bootstrap::Beginning;
 use membership::{Answer, Answers, Data, List, Reconciler, Removal, Report, Running, State, Step, View};
 use node::Input;
 use proto::membershippb::{Attributes, ClusterMemberAttrSetRequest};
 use raft::{ConfChange, ConfChangeKind, MemberId, Role};
+use replica::bootstrap::Beginning;
 
 use super::checks::{StepChecker, Truth};
 use super::waiting::Waiting;

@@ -62,7 +62,7 @@ pub async fn add(call: Call, request: pb::MemberAddRequest) -> Result<pb::Member
         }
     }
 
-    let id = bootstrap::member_id(&urls, "", Some(engine::unix_seconds()));
+    let id = replica::bootstrap::member_id(&urls, "", Some(engine::unix_seconds()));
     let added = store::Member { id, peer_urls: urls, is_learner: request.is_learner, ..Default::default() };
     let members = member.propose_member(added.clone()).await?;
     Ok(pb::MemberAddResponse {
