@@ -8,6 +8,7 @@
 pub mod connections;
 mod gate;
 pub mod health;
+pub mod kubestore;
 mod prefix;
 mod queue;
 mod report;

@@ -18,9 +18,9 @@ mod yaml;
 use std::fmt;
 
 use golang::quote;
-use kubestore::{COMPRESSED_PREFIX, expand};
 use serde_json::Value;
 use serde_json::value::RawValue;
+use usage::kubestore::{COMPRESSED_PREFIX, expand};
 
 pub use edit::{Edit, has_same_spec};
 pub use text::printable_line;
@@ -104,7 +104,7 @@ pub fn decode(value: &[u8]) -> Decoded<'_> {
     if !value.starts_with(COMPRESSED_PREFIX) {
         return decode_expanded(value);
     }
-    if let Some(algorithm) = kubestore::unknown_format(value) {
+    if let Some(algorithm) = usage::kubestore::unknown_format(value) {
         return Decoded::Unsupported(algorithm);
     }
     match decode_expanded(&expand(value)) {

@@ -1,6 +1,6 @@
 //! Where the API server stores objects: `PREFIX/RESOURCE/[NAMESPACE/]NAME`.
 
-pub use kubestore::{SYSTEM_NAMESPACES, resource_len};
+pub use usage::kubestore::{SYSTEM_NAMESPACES, resource_len};
 
 /// The resource of PersistentVolumes.
 pub const VOLUMES: &str = "persistentvolumes";

@@ -9,7 +9,7 @@ pub fn is_below_secrets(key: &[u8]) -> bool {
 pub fn names_secret_kind(value: &[u8]) -> bool {
     // The letters are the headers of the strings `Secret` and `SecretList` in CBOR.
     const SEPARATORS: &[u8] = b" \t\r\n\"':=\\FfJj";
-    let value = &*kubestore::expand(value);
+    let value = &*usage::kubestore::expand(value);
     memchr::memmem::find_iter(value, b"Secret").any(|at| {
         let before = &value[..at];
         let name_end = before.iter().rposition(|byte| !SEPARATORS.contains(byte));

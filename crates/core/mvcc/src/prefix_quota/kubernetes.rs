@@ -31,7 +31,7 @@ struct Metadata {
 }
 
 pub(super) fn content(value: &[u8]) -> Content {
-    let is_terminating = match &*kubestore::expand(value) {
+    let is_terminating = match &*usage::kubestore::expand(value) {
         _ if value.starts_with(b"k8s:enc:") => return Content::Encrypted,
         [b'k', b'8', b's', 0, protobuf @ ..] => Envelope::decode(protobuf)
             .ok()

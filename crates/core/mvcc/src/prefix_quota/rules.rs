@@ -92,7 +92,7 @@ impl Rule {
         let by_kind = || {
             self.pattern
                 .strip_suffix("*/")
-                .filter(|root| kubestore::PREFIXES.iter().any(|end| root.ends_with(end)))
+                .filter(|root| usage::kubestore::PREFIXES.iter().any(|end| root.ends_with(end)))
         };
         let Some(root) = by_namespace.or_else(by_kind) else {
             return matched_len(&self.pattern, key).map(cut);
@@ -100,10 +100,12 @@ impl Rule {
 
         let (root, path) = key.split_at(matched_len(root, key)?);
         let kind_len = root.len()
-            + kubestore::resource_len(path).map(|len| len + 1).or(directory(path).map(<[u8]>::len))?;
-        Some(match kubestore::namespace(path) {
+            + usage::kubestore::resource_len(path).map(|len| len + 1).or(directory(path).map(<[u8]>::len))?;
+        Some(match usage::kubestore::namespace(path) {
             // Neither an application nor another kind can use up the space for heartbeats and elections.
-            Some(name) if kubestore::SYSTEM_NAMESPACES.iter().any(|system| system.as_bytes() == name) => {
+            Some(name)
+                if usage::kubestore::SYSTEM_NAMESPACES.iter().any(|system| system.as_bytes() == name) =>
+            {
                 cut(kind_len + name.len() + 1)
             }
             Some(name) if by_namespace.is_some() && root.len() + name.len() < PREFIX_BYTES_MAX => {

@@ -25,7 +25,7 @@ const LAYERS: &[&[&str]] = &[
     &["store"],
     &["mvcc", "wal"],
     &["audit", "backend", "link", "node", "usage"],
-    &["disk", "golang", "kubestore", "proto", "raft"],
+    &["disk", "golang", "proto", "raft"],
 ];
 
 /// Crates, what they must not use even through other crates, and the reason.
