@@ -35,9 +35,10 @@ impl Client {
             let request = http::Request::get(path).header(HOST, host).body(Empty::<Bytes>::new());
             let request = request.map_err(|error| failed(&error))?;
 
-            let response = http1::send(Box::new(socket), request).await.map_err(|error| failed(&error))?;
+            let response =
+                nonblocking::http1::send(Box::new(socket), request).await.map_err(|error| failed(&error))?;
             let (head, body) = response.into_parts();
-            let body = http1::collect(body, BODY_BYTES_MAX, Duration::MAX, drop).await;
+            let body = nonblocking::http1::collect(body, BODY_BYTES_MAX, Duration::MAX, drop).await;
             let body = body.map_err(|error| failed(&error))?;
             Ok(http::Response::from_parts(head, String::from_utf8_lossy(&body).into_owned()))
         })

@@ -3,6 +3,7 @@
 
 pub mod blocking;
 pub mod cgroup;
+pub mod http1;
 pub mod linkage;
 pub mod net;
 mod reloadable;

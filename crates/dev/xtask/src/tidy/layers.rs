@@ -17,7 +17,7 @@ const LAYERS: &[&[&str]] = &[
     &["grpc"],
     &["logging"],
     &["tls"],
-    &["cli", "http1", "http2", "nonblocking"],
+    &["cli", "http2", "nonblocking"],
     // The simulator runs the layers from here on.
     &["backup", "lifecycle"],
     &["membership"],
@@ -34,7 +34,7 @@ const FORBIDDEN: &[(&[&str], &[&str], &str)] = &[
     (&["tools/", "etcdctl", "etcdutl", "benchmark"], &["member/"], "the tools contain no server"),
     (&["offline", "etcdctl"], &["objects"], "etcdctl contains no clients of object stores"),
     (&["start"], &["service"], "only the supervisor attaches the request handlers"),
-    (&["client", "http1", "http2"], &["core/"], "a client contains no storage"),
+    (&["client", "nonblocking", "http2"], &["core/"], "a client contains no storage"),
     (&["link", "node", "usage"], &["disk"], "these crates do no I/O"),
     (&["sim"], &["member/", "net/"], "the simulator has no sockets"),
     (&["history"], &["core/"], "the checker shares no code with what it checks"),

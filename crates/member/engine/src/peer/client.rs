@@ -10,10 +10,10 @@ use futures_util::future::BoxFuture;
 use golang::{Scheme, Url};
 use grpc::response_body::Body;
 use http::{HeaderValue, Request, Response, header};
-pub use http1::next_chunk;
-use http1::{BodyError, Payload, Pool, Stream};
 use hyper::body::Incoming;
 use logging as log;
+pub use nonblocking::http1::next_chunk;
+use nonblocking::http1::{BodyError, Payload, Pool, Stream};
 use parking_lot::Mutex;
 use settings::Config;
 use thiserror::Error;
@@ -260,7 +260,7 @@ impl Dialer {
     pub async fn send(&self, url: &str, request: Request<impl Payload>) -> Result<Response<Incoming>, Error> {
         // No timeout: the receiver of a snapshot may stop reading while it waits for its disk.
         let (stream, host) = self.connect(url, None).await?;
-        let mut response = http1::send(stream, with_host(url, request)?).await?;
+        let mut response = nonblocking::http1::send(stream, with_host(url, request)?).await?;
         response.extensions_mut().insert(host);
         Ok(response)
     }
@@ -343,14 +343,14 @@ pub async fn collect(body: Incoming, max: usize) -> Result<Bytes, Error> {
     collect_within(body, max, Duration::MAX, |_| ()).await
 }
 
-/// Calls [`http1::collect`], and returns errors with Go's texts.
+/// Calls [`nonblocking::http1::collect`], and returns errors with Go's texts.
 pub async fn collect_within(
     body: Incoming,
     max: usize,
     idle_timeout: Duration,
     on_growth: impl FnMut(usize),
 ) -> Result<Bytes, Error> {
-    http1::collect(body, max, idle_timeout, on_growth).await.map_err(|error| match error {
+    nonblocking::http1::collect(body, max, idle_timeout, on_growth).await.map_err(|error| match error {
         BodyError::Http(error) => Error::Http(error),
         BodyError::Stalled(_) => Error::Timeout,
         BodyError::TooLong => Error::TooLong(max),

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, HOST};
 use http::response::Parts;
 use http::{Method, Request};
-use http1::{Pool, Stream};
 use hyper_util::rt::TokioIo;
+use nonblocking::http1::{Pool, Stream};
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse,
     HttpService,
@@ -163,7 +163,7 @@ impl Transport {
         let (response, connection) =
             timeout(CONNECT_TIMEOUT + RESPONSE_TIMEOUT, self.pool.send(&origin, request, dial)).await??;
         let (head, body) = response.into_parts();
-        let body = http1::collect(body, crate::OBJECT_BYTES_MAX, RESPONSE_TIMEOUT, drop).await?;
+        let body = nonblocking::http1::collect(body, crate::OBJECT_BYTES_MAX, RESPONSE_TIMEOUT, drop).await?;
 
         // A server may not have read a body that it refuses, and a new connection may reach a healthier server.
         if head.status.is_success() || (!has_body && !head.status.is_server_error()) {
@@ -186,7 +186,7 @@ impl Transport {
         let target = server.to_string();
         let mut request = Request::connect(&target).header(HOST, &target).body(HttpRequestBody::empty())?;
         request.headers_mut().extend(proxy.headers.clone());
-        let response = http1::send(stream, request).await?;
+        let response = nonblocking::http1::send(stream, request).await?;
         if !response.status().is_success() {
             return Err(format!("CONNECT was refused with status {}", response.status()).into());
         }
