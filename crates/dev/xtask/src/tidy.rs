@@ -40,7 +40,6 @@ const TEST_SUPPORT: &[&str] = &["fixtures", "harness"];
 
 /// Crates in which `async` is allowed.
 const ASYNC: &[&str] = &[
-    "introspect",
     "torture",
     "server",
     "balsa",
@@ -128,7 +127,6 @@ const FILES: &[&str] = &[
     "offline",
     "restore",
     "objects",
-    "introspect",
     "benchmark",
     "bench",
     "cluster",

@@ -15,6 +15,7 @@ pub mod handshakes;
 mod header_blocks;
 pub mod http1;
 pub mod interim;
+pub mod introspect;
 mod keepalive;
 mod linger;
 pub mod listener;

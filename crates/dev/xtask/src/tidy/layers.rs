@@ -13,7 +13,7 @@ const LAYERS: &[&[&str]] = &[
     &["service", "upkeep"],
     &["engine"],
     &["settings", "proxy"],
-    &["client", "introspect", "objects"],
+    &["client", "objects"],
     &["grpc"],
     &["logging"],
     &["tls"],

@@ -1,5 +1,5 @@
 //! Metrics of the process, read when the page is requested.
-use introspect::usage::Usage;
+use grpc::introspect::usage::Usage;
 
 use super::Metrics;
 

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use grpc::http1::{Http1Connection, InputEnd, ResponseFuture};
+use grpc::introspect::profile;
 use grpc::listener::Client;
 use grpc::page::{method_not_allowed, not_found, text_response, typed_response};
 use grpc::request_body::RequestBody;
@@ -20,7 +21,6 @@ use grpc::response_body::{Body, StreamResponse, StreamResponseFuture};
 use grpc::security::Security;
 use grpc::server::{Service, StreamHandler};
 use http::{Method, Request, Response, StatusCode, header};
-use introspect::profile;
 
 use crate::member::Member;
 use crate::rpc;

@@ -2,8 +2,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use grpc::introspect::usage::Usage;
 use grpc::status::Code;
-use introspect::usage::Usage;
 use proto::methods::{Kind, Method};
 
 use super::Proxy;

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grpc::http1::InputEnd;
+use grpc::introspect::profile;
 use grpc::page::typed_response;
 use grpc::response_body::Body;
 use grpc::status::{self, Code, Status};
 use http::header::{ALLOW, LOCATION};
 use http::{HeaderValue, Response, StatusCode};
-use introspect::profile;
 use proto::etcdserverpb::RangeResponse;
 use proto::methods::Method;
 use tokio::time::timeout;

@@ -10,10 +10,10 @@ use std::collections::HashMap;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, UNIX_EPOCH};
 
-use grpc::gzip;
-use grpc::http1::InputEnd;
-use grpc::page::{text_response, typed_response, unescape};
-use grpc::response_body::Body;
+use crate::gzip;
+use crate::http1::InputEnd;
+use crate::page::{text_response, typed_response, unescape};
+use crate::response_body::Body;
 use http::{HeaderValue, Response, StatusCode, header};
 use pprof::{ProfilerGuard, Report};
 use prost::Message;
