@@ -3,7 +3,7 @@
 use thiserror::Error;
 
 /// Reason why a request was rejected. Most variants correspond to an error of etcd. The messages are for logs;
-/// `engine/src/status.rs` maps the variants to gRPC codes and messages.
+/// `engine/src/grpc_status.rs` maps the variants to gRPC codes and messages.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ApplyError {
     /// The key is empty.

@@ -21,18 +21,18 @@ const NOT_IN_SERVER: &[(&str, &str)] = &[
 /// Modules of the crates in `crates/member`, in layers. A module may only use modules of its own layer and of those
 /// below. The features of `upkeep` have no order, but must not form a cycle either.
 const MEMBER_LAYERS: &[&[&str]] = &[
-    &["life"],
+    &["start_and_stop"],
     &["http"],
     &["rpc"],
     &["task"],
-    &["handle", "health_details", "lifecycle_log", "listeners", "member", "opened", "standby"],
+    &["handle", "health_details", "lifecycle_log", "listeners", "member", "opened_member", "standby"],
     &["peer"],
     &["audit", "leases", "thread", "trace", "traffic"],
-    &["copy", "future_watches", "gate", "quotas", "repetitions", "tokens", "transfers", "waiters"],
+    &["copy", "future_watches", "admission", "quotas", "repetitions", "tokens", "copy_slots", "waiters"],
     &["resources", "write"],
-    &["applied"],
+    &["published_state"],
     &["feature", "stats"],
-    &["end", "host", "json", "limits", "metrics", "status", "version"],
+    &["end_reason", "host", "json", "request_limits", "metrics", "grpc_status", "emulated_version"],
 ];
 
 /// Crates that only tests use. The rules for tests apply to them.
@@ -268,7 +268,7 @@ fn licences(metadata: &serde_json::Value, found: &mut Vec<String>) {
     for package in metadata["packages"].as_array().into_iter().flatten() {
         let licence = package["license"].as_str().unwrap_or("");
         if !licence_allowed(licence) {
-            bad.insert(format!("{} {}: licence {licence:?}", package["name"], package["version"]));
+            bad.insert(format!("{} {}: licence {licence:?}", package["name"], package["emulated_version"]));
         }
     }
     found.extend(bad);

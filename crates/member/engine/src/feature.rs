@@ -16,7 +16,7 @@ pub type Route<'a> = Option<BoxFuture<'a, Response<Body>>>;
 /// Background work that runs beside the requests of clients. The methods from `check` to `finish` are called in the
 /// order of their declaration, but a member can stop at any time.
 pub trait Feature: Send + Sync {
-    /// Runs before anything is served. An error ends the member with [`crate::end::End::Inconsistent`].
+    /// Runs before anything is served. An error ends the member with [`crate::end_reason::End::Inconsistent`].
     fn check(&self) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async { Ok(()) })
     }

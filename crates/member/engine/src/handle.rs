@@ -2,11 +2,11 @@
 
 mod assemble;
 mod freshness;
+mod leader_transfer;
 mod propose;
 mod reads;
 mod sickness;
 mod space;
-mod transfer;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -19,13 +19,13 @@ use settings::Config;
 use store::{Identity, Session, Store, StoreReader};
 use tokio::sync::{Notify, Semaphore, oneshot, watch};
 
-use crate::applied::{AppliedState, Leadership};
 use crate::copy::PinnedCopy;
-use crate::end::Failure;
+use crate::end_reason::Failure;
+use crate::grpc_status::{self, OrStatus, Status};
 use crate::host::Host;
 use crate::peer::Peers;
+use crate::published_state::{AppliedState, Leadership};
 use crate::stats::Stats;
-use crate::status::{self, OrStatus, Status};
 use crate::thread::background::Background;
 use crate::thread::leases::Leases;
 use crate::thread::mailbox::Sender;
@@ -285,8 +285,8 @@ impl Engine {
                 // The round has failed because this member is sick. A read that cannot move to another member joins the next.
                 Ok(Ok(Err(status))) if status.referral.is_some() && !sickness::is_movable() => {}
                 Ok(Ok(result)) => return result,
-                Ok(Err(_)) => return Err(status::STOPPED),
-                Err(_) => return Err(status::TIMEOUT),
+                Ok(Err(_)) => return Err(grpc_status::STOPPED),
+                Err(_) => return Err(grpc_status::TIMEOUT),
             }
         }
     }
@@ -301,8 +301,8 @@ impl Engine {
             // The caller may no longer be waiting.
             let _ = sender.send(task(store));
         });
-        self.apply.push(jobs::Apply::Task(task)).map_err(|_| status::STOPPED)?;
-        receiver.await.map_err(|_| status::STOPPED)
+        self.apply.push(jobs::Apply::Task(task)).map_err(|_| grpc_status::STOPPED)?;
+        receiver.await.map_err(|_| grpc_status::STOPPED)
     }
 
     /// Waits until everything that is applied now is committed to the database. The apply thread is not blocked.
@@ -312,8 +312,8 @@ impl Engine {
             // The caller may no longer be waiting.
             let _ = sender.send(());
         });
-        self.apply.push(jobs::Apply::Flush(flushed)).map_err(|_| status::STOPPED)?;
-        receiver.await.map_err(|_| status::STOPPED)
+        self.apply.push(jobs::Apply::Flush(flushed)).map_err(|_| grpc_status::STOPPED)?;
+        receiver.await.map_err(|_| grpc_status::STOPPED)
     }
 
     /// Pins the database with everything that is applied now.
@@ -388,7 +388,7 @@ impl Engine {
     pub async fn node_status(&self) -> Result<node::Status, Status> {
         let (sender, receiver) = oneshot::channel();
         self.push_job(jobs::Raft::Status(sender))?;
-        receiver.await.map_err(|_| status::STOPPED)
+        receiver.await.map_err(|_| grpc_status::STOPPED)
     }
 
     /// Sets ids and term in a response header, and the current revision if the header has none.
@@ -453,7 +453,7 @@ impl Engine {
     }
 
     fn push_job(&self, job: jobs::Raft) -> Result<(), Status> {
-        if self.raft.push(job) { Ok(()) } else { Err(status::STOPPED) }
+        if self.raft.push(job) { Ok(()) } else { Err(grpc_status::STOPPED) }
     }
 
     /// Marks a defragmentation as running until the guard is dropped.

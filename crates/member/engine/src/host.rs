@@ -2,7 +2,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use crate::end::Fatal;
+use crate::end_reason::Fatal;
 
 /// The program in which a member runs. The default suits a library.
 #[derive(Clone, Debug, Default)]

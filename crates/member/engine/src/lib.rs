@@ -5,7 +5,7 @@
 //! Files in the data directory are opened only through `disk`. No lock is held across an `await`. ARCHITECTURE.md,
 //! "Threads", says when an event loop waits for the disk.
 //!
-//! Start reading at `life.rs`, then `handle.rs` and `thread/`.
+//! Start reading at `start_and_stop.rs`, then `handle.rs` and `thread/`.
 //!
 //! # The path of a large value
 //!
@@ -39,35 +39,35 @@
 //! for slow followers. The allocator reuses the other buffers.
 #![allow(missing_docs, rustdoc::private_intra_doc_links, reason = "internal crate")]
 
-pub mod applied;
+pub mod admission;
 pub mod copy;
-pub mod end;
+pub mod copy_slots;
+mod emulated_version;
+pub mod end_reason;
 pub mod feature;
-pub mod gate;
+pub mod grpc_status;
 mod handle;
 mod host;
-mod life;
 pub mod lifecycle_log;
-pub mod limits;
 pub mod listeners;
 pub mod metrics;
-pub mod opened;
+pub mod opened_member;
 pub mod peer;
+pub mod published_state;
+pub mod request_limits;
 pub mod resources;
 pub mod standby;
+mod start_and_stop;
 pub mod stats;
-pub mod status;
 pub mod task;
 pub mod thread;
-pub mod transfers;
-mod version;
 mod waiters;
 
+pub use emulated_version::{announced_version, own_version};
 pub use feature::Feature;
 pub use handle::{AuthInfo, Engine, Field, Hooks, Span, movable};
 pub use host::{Host, unix_seconds};
-pub use life::{Life, Services};
 pub use standby::Standby;
+pub use start_and_stop::{Life, Services};
 pub use thread::apply::warn_of_v2_keys;
-pub use version::{announced_version, own_version};
 pub use waiters::current_event_loop;

@@ -7,8 +7,8 @@ use logging::{self as log, REMOVED};
 use settings::{AutoCompaction, BCRYPT_COST, BCRYPT_COSTS, ClusterState, Config};
 use store::quota::QUOTA_DEFAULT_BYTES;
 
-use crate::opened::OpenedMember;
-pub use crate::opened::StartTimes;
+use crate::opened_member::OpenedMember;
+pub use crate::opened_member::StartTimes;
 
 /// A higher `--max-request-bytes` causes a warning.
 const RECOMMENDED_REQUEST_BYTES: u64 = 10 << 20;

@@ -13,7 +13,7 @@ use settings::{Config, Side};
 use thiserror::Error;
 use tls::{Acceptor, Role};
 
-use crate::end::StartError;
+use crate::end_reason::StartError;
 use crate::resources::{Budgets, ConnectionLimits};
 
 /// Time within which a client must send its first bytes, from which the protocol is detected. Etcd has no limit.

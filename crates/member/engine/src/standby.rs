@@ -25,7 +25,7 @@ use serde_json::json;
 use settings::Config;
 use tokio::sync::{oneshot, watch};
 
-use crate::end::StartError;
+use crate::end_reason::StartError;
 use crate::listeners::{self, BoundListener, Listeners};
 use crate::resources;
 

@@ -2,8 +2,8 @@
 //! when the metrics page is requested.
 
 mod calls;
-pub mod cause;
 pub(crate) mod commit_sampler;
+pub mod fault_cause;
 mod slow;
 mod summary;
 pub mod sync_timer;
@@ -19,8 +19,8 @@ use parking_lot::Mutex;
 use prost::encoding::{DecodeContext, decode_key, decode_varint, skip_field};
 use proto::methods::Method;
 
+use crate::grpc_status::{self, Status};
 use crate::metrics::{self, Histogram, Metrics, RpcMetrics};
-use crate::status::{self, Status};
 pub use calls::{CallStats, MethodStats};
 pub use slow::{CallSize, SlowRequest};
 pub use summary::Summary;
@@ -210,7 +210,7 @@ impl Stats {
     /// Counts and logs a refusal. Clients recognize the returned error by its text, so only the log names the limit.
     pub fn overloaded(&self, limit: Limit) -> Status {
         self.refusals.add(limit, None);
-        status::TOO_MANY_REQUESTS
+        grpc_status::TOO_MANY_REQUESTS
     }
 
     /// Counts the operations on the v2 store with which etcd creates the content of a `.snap` file: it creates the members,

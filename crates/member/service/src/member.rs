@@ -3,9 +3,9 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
+use engine::copy_slots::Transfers;
+use engine::grpc_status::{self, Status};
 use engine::resources::Budgets;
-use engine::status::{self, Status};
-use engine::transfers::Transfers;
 use engine::{AuthInfo, Engine, Feature, task};
 use futures_util::future::BoxFuture;
 use tokio::sync::Semaphore;
@@ -142,7 +142,7 @@ impl Member {
         self.tokens
             .resolve(token, self.applied(), caught_up, revision)
             .await
-            .ok_or(status::INVALID_AUTH_TOKEN)
+            .ok_or(grpc_status::INVALID_AUTH_TOKEN)
     }
 
     /// Waits until this member has applied the changes of users and roles that others may have confirmed.

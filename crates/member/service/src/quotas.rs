@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
+use engine::grpc_status::{Code, OrStatus, Status};
 use engine::metrics::{Counter, Family, Gauge, Row};
-use engine::status::{Code, OrStatus, Status};
 use engine::{AuthInfo, Engine};
 use mvcc::prefix_quota::{Decision, InFlight, Reservation};
 use tokio::sync::{Mutex, Notify, Semaphore};
@@ -107,18 +107,18 @@ impl Quotas {
                     let memory = self
                         .waiting_bytes
                         .try_acquire_many(bytes)
-                        .map_err(|_| engine.stats().overloaded(engine::limits::QUEUED_WRITES))?;
+                        .map_err(|_| engine.stats().overloaded(engine::request_limits::QUEUED_WRITES))?;
                     let queue = &self.queues[(flow.client ^ flow.prefix ^ flow.connection) as usize % QUEUES];
                     place = Some((
                         memory,
                         timeout_at(deadline, queue.lock())
                             .await
-                            .map_err(|_| engine.stats().overloaded(engine::limits::QUEUED_WRITES))?,
+                            .map_err(|_| engine.stats().overloaded(engine::request_limits::QUEUED_WRITES))?,
                     ));
                 }
                 Decision::Wait => timeout_at(deadline, released)
                     .await
-                    .map_err(|_| engine.stats().overloaded(engine::limits::QUEUED_WRITES))?,
+                    .map_err(|_| engine.stats().overloaded(engine::request_limits::QUEUED_WRITES))?,
                 Decision::Refuse(full) => {
                     store
                         .check(auth_info.identity(), |permission| {

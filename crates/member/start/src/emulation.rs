@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use engine::opened::OpenedMember;
+use engine::opened_member::OpenedMember;
 use engine::peer::client::Dialer;
 use engine::peer::rpc_client;
 use engine::task::releases::advice;

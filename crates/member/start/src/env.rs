@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use backend::Backend;
-use engine::opened::StartDurations;
+use engine::opened_member::StartDurations;
 use engine::own_version;
 use logging as log;
 use replica::{Database, Ids, StartEnv, StartEvent};

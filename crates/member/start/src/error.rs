@@ -1,7 +1,7 @@
 //! The errors of a start.
 
-use engine::end::{Fatal, StartError};
-use engine::opened::LaunchError;
+use engine::end_reason::{Fatal, StartError};
+use engine::opened_member::LaunchError;
 use replica::{Classify, DataDirError, Finding};
 use thiserror::Error;
 

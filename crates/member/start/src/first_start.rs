@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use engine::opened::OpenedMember;
+use engine::opened_member::OpenedMember;
 use engine::peer::client::Dialer;
 use engine::peer::rpc_client::Cluster;
 use replica::{FirstStart, Ids};

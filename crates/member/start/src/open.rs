@@ -6,7 +6,7 @@ use std::time::Instant;
 use disk::{Disk, PinnedDisk};
 use engine::lifecycle_log::{self, StartTimes};
 use engine::listeners::{self, Listeners};
-use engine::opened::Opened;
+use engine::opened_member::Opened;
 use engine::peer::client::Dialer;
 use engine::{Host, Standby, resources, task};
 use futures_util::future::LocalBoxFuture;

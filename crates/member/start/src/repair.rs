@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use disk::{Disk, OsDisk};
 use engine::copy::{CopyWriter, STALL_TIMEOUT};
-use engine::end::StartError;
+use engine::end_reason::StartError;
 use engine::peer::client::{self, Dialer};
 use engine::peer::identity::Identity;
 use engine::{Standby, listeners, resources};

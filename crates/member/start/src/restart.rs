@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use engine::opened::OpenedMember;
+use engine::opened_member::OpenedMember;
 use engine::peer::client::Dialer;
 use logging as log;
 use raft::{Index, Term};

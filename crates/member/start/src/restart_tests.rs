@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use ::raft::{Index, MemberId, Role, Snapshot};
 use disk::{Disk, MemDisk, Open};
-use engine::opened::OpenedMember;
+use engine::opened_member::OpenedMember;
 use engine::peer::rpc_client::Cluster;
 use node::{Input, Node, Proposal};
 use prost::Message as _;

@@ -7,7 +7,7 @@ use ::raft::{ConfState, Entry, EntryKind, HardState, Index, MemberId, Term};
 use backend::{Bucket, schema};
 use bytes::Bytes;
 use disk::{Disk, Open};
-use engine::opened::OpenedMember;
+use engine::opened_member::OpenedMember;
 use engine::peer::client::Dialer;
 use engine::peer::rpc_client::Cluster;
 use prost::Message as _;

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use engine::end::StartError;
+use engine::end_reason::StartError;
 use engine::listeners::BoundListener;
 use engine::peer::client::Dialer;
 use engine::peer::identity;

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Instant;
 
-use engine::end::{End, Fatal, StartError};
+use engine::end_reason::{End, Fatal, StartError};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
 

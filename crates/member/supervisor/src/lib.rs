@@ -12,7 +12,7 @@ mod runtime;
 mod steps;
 mod wiring;
 
-pub use engine::end::{End, Fatal, StartError};
+pub use engine::end_reason::{End, Fatal, StartError};
 pub use engine::listeners::{ClientTlsError, SelfSignedError};
 pub use engine::{Host, lifecycle_log};
 pub use lifecycle::permits_wait;

@@ -1,6 +1,6 @@
 //! Fills the table `outcomes.txt` through the deciders.
 
-use engine::end::{End, Failure, Fatal};
+use engine::end_reason::{End, Failure, Fatal};
 use lifecycle::wait::{Action, Files, Situation, Waiter};
 use lifecycle::{Event, RepairFailure, Step, Table};
 use membership::rescue::Approval;

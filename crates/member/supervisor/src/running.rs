@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use engine::Host;
-use engine::end::{End, Fatal, StartError};
+use engine::end_reason::{End, Fatal, StartError};
 use settings::Config;
 use start::Error;
 use tokio::sync::{Notify, oneshot, watch};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use engine::end::{End, Fatal};
+use engine::end_reason::{End, Fatal};
 use engine::{Host, Life};
 use lifecycle::{Event, Flags, Step, Table};
 use logging as log;

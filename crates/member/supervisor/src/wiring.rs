@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use engine::end::{End, StartError};
+use engine::end_reason::{End, StartError};
 use engine::{Hooks, Host, Life, lifecycle_log, listeners, resources};
 use service::{AuditLog, Member, Tokens, Tracer};
 use settings::Config;

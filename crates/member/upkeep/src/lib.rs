@@ -13,7 +13,7 @@ mod space;
 
 use std::sync::Arc;
 
-use engine::end::StartError;
+use engine::end_reason::StartError;
 use engine::{Engine, Feature};
 use objects::Remote;
 use settings::Config;

@@ -10,7 +10,7 @@ use http::{Request, Response, StatusCode};
 use membership::{Answer, Answers, Bootstrap, List, Report, Running, State};
 use replica::bootstrap::Beginning;
 
-use engine::end::StartError;
+use engine::end_reason::StartError;
 use engine::peer::client::Dialer;
 use engine::peer::identity::{self, header_str};
 

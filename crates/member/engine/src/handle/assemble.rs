@@ -20,13 +20,14 @@ use store::{Store, StoreReader};
 use tokio::sync::{Notify, Semaphore, watch};
 
 use super::{Engine, ReadRounds};
-use crate::applied::{AppliedState, Leadership};
-use crate::end::Failure;
+use crate::copy_slots::Transfers;
+use crate::end_reason::Failure;
 use crate::host::Host;
-use crate::opened::{LaunchError, OpenedMember};
+use crate::opened_member::{LaunchError, OpenedMember};
 use crate::peer::client::Dialer;
 use crate::peer::identity::Identity;
 use crate::peer::{Dependencies, FailureDetector, Peers, snapshot};
+use crate::published_state::{AppliedState, Leadership};
 use crate::resources::Budgets;
 use crate::stats::Stats;
 use crate::stats::commit_sampler::CommitSampler;
@@ -35,7 +36,6 @@ use crate::thread::leases::Leases;
 use crate::thread::mailbox::{Sender, mailbox};
 use crate::thread::watch::Hub;
 use crate::thread::{apply, commit, jobs, raft, snap, spawn, wal};
-use crate::transfers::Transfers;
 use crate::waiters::{RequestIds, Waiters};
 
 /// After a snapshot was sent to a member, the log entries that follow it are kept for at least this time.

@@ -8,7 +8,7 @@ use raft::Role;
 use replica::Confirmation;
 
 use super::Engine;
-use crate::status::{self, Status};
+use crate::grpc_status::{self, Status};
 use crate::waiters::RequestResult;
 
 impl Engine {
@@ -24,7 +24,7 @@ impl Engine {
                 tokio::time::sleep(crate::thread::synced::POLL_INTERVAL).await;
             }
         };
-        tokio::time::timeout(self.request_timeout, synced).await.map_err(|_| status::TIMEOUT)
+        tokio::time::timeout(self.request_timeout, synced).await.map_err(|_| grpc_status::TIMEOUT)
     }
 
     /// Runs `wait` while this member leads. Returns `None` if it does not.
@@ -37,9 +37,9 @@ impl Engine {
             biased;
             _ = changes.wait_for(|soft| soft.role != Role::Leader) => Ok(None),
             result = tokio::time::timeout(self.request_timeout, wait) => match result {
-                Ok(Err(status)) if status == status::LEADER_CHANGED => Ok(None),
+                Ok(Err(status)) if status == grpc_status::LEADER_CHANGED => Ok(None),
                 Ok(result) => result.map(Some),
-                Err(_) => Err(status::TIMEOUT),
+                Err(_) => Err(grpc_status::TIMEOUT),
             },
         }
     }
@@ -62,9 +62,9 @@ impl Engine {
             match pending.wait().await {
                 RequestResult::ReadAt(_) => Ok(Some(Confirmation::Quorum(self.leadership.soft_state().term))),
                 RequestResult::Refused(_) => Ok(None),
-                RequestResult::Stopped => Err(status::STOPPED),
-                RequestResult::TimedOut => Err(status::TIMEOUT),
-                RequestResult::Applied(_) => Err(status::UNEXPECTED_RESULT),
+                RequestResult::Stopped => Err(grpc_status::STOPPED),
+                RequestResult::TimedOut => Err(grpc_status::TIMEOUT),
+                RequestResult::Applied(_) => Err(grpc_status::UNEXPECTED_RESULT),
             }
         });
         Ok(asked.await?.flatten())
@@ -82,6 +82,6 @@ impl Engine {
             return Ok(());
         }
         let applied = self.applied.wait_for_index(index);
-        tokio::time::timeout(self.request_timeout, applied).await.map_err(|_| status::TIMEOUT)
+        tokio::time::timeout(self.request_timeout, applied).await.map_err(|_| grpc_status::TIMEOUT)
     }
 }

@@ -14,9 +14,9 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::sickness::is_movable;
 use super::{AuthInfo, Engine, Field, Span};
-use crate::limits;
+use crate::grpc_status::{self, OrStatus, Status};
+use crate::request_limits;
 use crate::stats::Stats;
-use crate::status::{self, OrStatus, Status};
 use crate::waiters::{PendingRequest, RequestResult};
 
 /// With more waiting requests than this, the raft thread collects proposals into batches.
@@ -37,7 +37,7 @@ fn reserve(budget: &Semaphore, bytes: usize) -> Result<Option<SemaphorePermit<'_
         return Ok(None);
     }
     let kib = u32::try_from(bytes.div_ceil(1024)).unwrap_or(u32::MAX);
-    budget.try_acquire_many(kib).map(Some).map_err(|_| status::TOO_MANY_REQUESTS)
+    budget.try_acquire_many(kib).map(Some).map_err(|_| grpc_status::TOO_MANY_REQUESTS)
 }
 
 /// A message that can be proposed. As a trait object, it lets all kinds of requests share the code of a proposal.
@@ -103,18 +103,20 @@ impl Engine {
         precondition: Option<Precondition>,
     ) -> Result<Result<Response, ApplyError>, Status> {
         self.check_apply_gap(field)?;
-        let pending =
-            self.waiters.register(&self.ids).ok_or_else(|| self.stats.overloaded(limits::ACTIVE_REQUESTS))?;
+        let pending = self
+            .waiters
+            .register(&self.ids)
+            .ok_or_else(|| self.stats.overloaded(request_limits::ACTIVE_REQUESTS))?;
         let observe = |success| self.stats.observe_request(field as u32, pending.since().elapsed(), success);
 
         let id = pending.id();
         let data = encode_request(id, auth_info, field, request);
         if data.len() as u64 > self.config.max_request_bytes {
             observe(false);
-            return Err(status::REQUEST_TOO_LARGE);
+            return Err(grpc_status::REQUEST_TOO_LARGE);
         }
         let _permit = reserve(&self.proposed_kib, data.len())
-            .map_err(|_| self.stats.overloaded(limits::QUEUED_WRITES))?;
+            .map_err(|_| self.stats.overloaded(request_limits::QUEUED_WRITES))?;
 
         let proposal = Proposal { id, data };
         span.add_event("Send raft proposal");
@@ -134,12 +136,12 @@ impl Engine {
                 }
                 // The entry is committed, so the error must not make the client repeat it.
                 if self.database.is_wrong() && !field.is_upkeep() {
-                    return Err(Status::unknown(status::WRONG_DATA.message));
+                    return Err(Status::unknown(grpc_status::WRONG_DATA.message));
                 }
                 Ok(result)
             }
             RequestResult::Refused(reason) => Err(proposal_failed(&self.stats, reason)),
-            _ => Err(status::UNEXPECTED_RESULT),
+            _ => Err(grpc_status::UNEXPECTED_RESULT),
         }
     }
 
@@ -166,8 +168,10 @@ impl Engine {
         node: u64,
         context: Vec<u8>,
     ) -> Result<Vec<store::Member>, Status> {
-        let pending =
-            self.waiters.register(&self.ids).ok_or_else(|| self.stats.overloaded(limits::ACTIVE_REQUESTS))?;
+        let pending = self
+            .waiters
+            .register(&self.ids)
+            .ok_or_else(|| self.stats.overloaded(request_limits::ACTIVE_REQUESTS))?;
 
         let id = pending.id();
         let change =
@@ -182,7 +186,7 @@ impl Engine {
                 Ok(members)
             }
             RequestResult::Refused(reason) => Err(proposal_failed(&self.stats, reason)),
-            _ => Err(status::UNEXPECTED_RESULT),
+            _ => Err(grpc_status::UNEXPECTED_RESULT),
         }
     }
 
@@ -218,7 +222,7 @@ impl Engine {
                 self.stats.metrics.etcd_server_proposals_failed_total.inc();
                 Err(self.timeout_error(pending.since()))
             }
-            RequestResult::Stopped => Err(status::STOPPED),
+            RequestResult::Stopped => Err(grpc_status::STOPPED),
             result => Ok(result),
         }
     }
@@ -238,9 +242,9 @@ impl Engine {
         let elected_at = self.leadership.leader_since();
         let election_window = Duration::from_millis(2 * self.config.election_ms);
         if start < elected_at && start + election_window > elected_at {
-            status::TIMEOUT_LEADER_FAIL
+            grpc_status::TIMEOUT_LEADER_FAIL
         } else {
-            status::TIMEOUT
+            grpc_status::TIMEOUT
         }
     }
 
@@ -249,7 +253,7 @@ impl Engine {
         let has_priority = field == Field::LeaseRevoke && self.config.features.priority_request;
         let limit = if has_priority { 2 * self.unapplied_max } else { self.unapplied_max };
         if self.leadership.commit_index() > self.applied.index() + limit {
-            return Err(self.stats.overloaded(limits::UNAPPLIED_ENTRIES));
+            return Err(self.stats.overloaded(request_limits::UNAPPLIED_ENTRIES));
         }
         Ok(())
     }
@@ -299,13 +303,13 @@ fn outcome(
 fn proposal_failed(stats: &Stats, reason: ProposalError) -> Status {
     stats.metrics.etcd_server_proposals_failed_total.inc();
     match reason {
-        ProposalError::Dropped => status::PROPOSAL_DROPPED,
-        ProposalError::NoLeader => status::DEADLINE,
-        ProposalError::TooManyRequests => stats.overloaded(limits::ACTIVE_REQUESTS),
-        ProposalError::ConfChangePending => status::TIMEOUT,
-        ProposalError::Lost | ProposalError::LeaderLost => status::TIMEOUT_LEADER_FAIL,
-        ProposalError::Sick => status::SICK,
-        ProposalError::Stopped => status::STOPPED,
+        ProposalError::Dropped => grpc_status::PROPOSAL_DROPPED,
+        ProposalError::NoLeader => grpc_status::DEADLINE,
+        ProposalError::TooManyRequests => stats.overloaded(request_limits::ACTIVE_REQUESTS),
+        ProposalError::ConfChangePending => grpc_status::TIMEOUT,
+        ProposalError::Lost | ProposalError::LeaderLost => grpc_status::TIMEOUT_LEADER_FAIL,
+        ProposalError::Sick => grpc_status::SICK,
+        ProposalError::Stopped => grpc_status::STOPPED,
     }
 }
 
@@ -364,7 +368,7 @@ mod tests {
         let budget =
             Semaphore::new(crate::resources::Budgets::new(&settings::Config::default()).proposals / 1024);
         let mut reserved: Vec<_> = (0..1024).map(|_| reserve(&budget, 1 << 20).unwrap()).collect();
-        assert_eq!(reserve(&budget, LARGE_PROPOSAL_BYTES).err(), Some(status::TOO_MANY_REQUESTS));
+        assert_eq!(reserve(&budget, LARGE_PROPOSAL_BYTES).err(), Some(grpc_status::TOO_MANY_REQUESTS));
         assert!(matches!(reserve(&budget, LARGE_PROPOSAL_BYTES - 1), Ok(None)));
         reserved.pop();
         assert!(matches!(reserve(&budget, 1 << 20), Ok(Some(_))));

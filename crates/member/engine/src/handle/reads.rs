@@ -11,7 +11,7 @@ use replica::{ReadQueue, ReadRound};
 use tokio::sync::{Notify, oneshot, watch};
 
 use super::Engine;
-use crate::status::{self, Status};
+use crate::grpc_status::{self, Status};
 use crate::waiters::RequestResult;
 
 /// While this many reads are in progress, further ones gather for [`GATHER_TIME`] to share a round.
@@ -74,7 +74,7 @@ impl ReadRounds {
         let result = tokio::select! {
             biased;
             result = ReadRounds::complete(engine, &round) => result,
-            () = engine.wait_falls_sick() => Err(status::SICK),
+            () = engine.wait_falls_sick() => Err(grpc_status::SICK),
         };
 
         let count = round.read_count();
@@ -95,7 +95,7 @@ impl ReadRounds {
             let pending = engine
                 .waiters
                 .register(&engine.ids)
-                .ok_or_else(|| engine.stats.overloaded(crate::limits::ACTIVE_REQUESTS))?;
+                .ok_or_else(|| engine.stats.overloaded(crate::request_limits::ACTIVE_REQUESTS))?;
             for input in engine.raft.step_on_caller(vec![Input::ReadIndex { id: pending.id() }], false) {
                 engine.push(input)?;
             }
@@ -105,10 +105,10 @@ impl ReadRounds {
                     RequestResult::ReadAt(index) => {
                         let time_left = deadline.saturating_duration_since(Instant::now());
                         let reached = engine.applied.wait_for_index(round.required_index(Index(index)).0);
-                        return tokio::time::timeout(time_left, reached).await.map_err(|_| status::TIMEOUT);
+                        return tokio::time::timeout(time_left, reached).await.map_err(|_| grpc_status::TIMEOUT);
                     }
                     RequestResult::Refused(ProposalError::Stopped) | RequestResult::Stopped => {
-                        return Err(status::STOPPED);
+                        return Err(grpc_status::STOPPED);
                     }
                     _ => tokio::time::sleep(RETRY_PAUSE).await,
                 },
@@ -116,7 +116,7 @@ impl ReadRounds {
                 () = log_slow_read_index(reporter.is_ok().then(|| pending.id()), deadline) => break,
                 () = leader_lost(engine, &mut changes, round), if reporter.is_ok() => {
                     engine.stats.metrics.etcd_server_read_indexes_failed_total.inc();
-                    return Err(status::LEADER_CHANGED);
+                    return Err(grpc_status::LEADER_CHANGED);
                 }
             }
         }
@@ -128,7 +128,7 @@ impl ReadRounds {
             );
             engine.stats.metrics.etcd_server_slow_read_indexes_total.inc();
         }
-        Err(status::TIMEOUT)
+        Err(grpc_status::TIMEOUT)
     }
 }
 

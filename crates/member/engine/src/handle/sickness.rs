@@ -7,7 +7,7 @@ tokio::task_local! {
     static MOVABLE: ();
 }
 
-/// Runs a call whose client repeats it after [`crate::status::SICK`]. It must have at most one step with an effect.
+/// Runs a call whose client repeats it after [`crate::grpc_status::SICK`]. It must have at most one step with an effect.
 pub fn movable<F: Future>(call: F) -> impl Future<Output = F::Output> {
     MOVABLE.scope((), call)
 }

@@ -10,7 +10,7 @@ use replica::{ControlJob, OwnAlarm, SpaceLimits, SpaceState, Volumes};
 use store::Store;
 
 use super::{AuthInfo, Engine, Field};
-use crate::status::{self, Status};
+use crate::grpc_status::{self, Status};
 use crate::thread::jobs;
 
 /// Time for which a defragmentation waits for a compaction. etcdctl gives both together 5 s by default.
@@ -55,7 +55,7 @@ impl Engine {
         }
 
         self.stats.awaited_compaction.fetch_max(revision, Relaxed);
-        self.apply.push(jobs::Apply::Wake).map_err(|_| status::STOPPED)?;
+        self.apply.push(jobs::Apply::Wake).map_err(|_| grpc_status::STOPPED)?;
 
         let is_full = self.store.quota_bytes().is_some_and(|quota| self.store.size_bytes() >= quota / 10 * 9);
         let start = Instant::now();
@@ -66,7 +66,7 @@ impl Engine {
             }
             tokio::select! {
                 () = tokio::time::sleep(POLL_INTERVAL) => {}
-                () = self.wait_stopping() => return Err(status::STOPPED),
+                () = self.wait_stopping() => return Err(grpc_status::STOPPED),
             }
         }
         self.flush().await
@@ -74,7 +74,9 @@ impl Engine {
 
     /// Defragments the database, and waits for the last step. Writes continue in the meantime.
     pub async fn defragment(&self) -> Result<Result<(), DefragmentError>, Status> {
-        self.apply.push(jobs::Apply::Step(ControlJob::Defragment.into())).map_err(|_| status::STOPPED)?;
+        self.apply
+            .push(jobs::Apply::Step(ControlJob::Defragment.into()))
+            .map_err(|_| grpc_status::STOPPED)?;
 
         let ended =
             |store: &mut Store| (!store.is_defragmenting()).then(|| store.backend().defragment_error());

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::client::{Dialer, Error};
 use super::{Peer, Peers};
-use crate::applied::Leadership;
+use crate::published_state::Leadership;
 
 /// Limit on the connections to one URL.
 const ATTEMPTS_MAX: usize = 4;

@@ -40,9 +40,9 @@ use raft::{EntryKind, MemberId, Message, MessageKind};
 use store::{Members, StoreReader};
 use tokio::runtime::Handle;
 
-use crate::applied::Leadership;
-use crate::end::Failure;
+use crate::end_reason::Failure;
 use crate::metrics::Metrics;
+use crate::published_state::Leadership;
 use crate::stats::Stats;
 use crate::thread::apply::PeerConnections;
 use crate::thread::jobs;

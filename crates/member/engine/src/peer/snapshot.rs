@@ -24,9 +24,9 @@ use wal::codec;
 use super::own_loop::OwnLoop;
 use super::{Peer, Peers, Rejected, client, pipeline};
 use crate::copy::{CHUNKS_MAX, CopyError, CopyWriter, PinnedCopy, STALL_TIMEOUT};
+use crate::copy_slots::{Transfer, Transfers};
 use crate::metrics::Metrics;
 use crate::thread::jobs;
-use crate::transfers::{Transfer, Transfers};
 
 /// Size of the length that precedes the message.
 const LENGTH_BYTES: usize = size_of::<u64>();

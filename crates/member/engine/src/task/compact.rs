@@ -9,8 +9,8 @@ use replica::RetainedRevisions;
 use settings::AutoCompaction;
 use tokio::time::Instant;
 
+use crate::grpc_status::{self, Status};
 use crate::handle::{Engine, Field, Span};
-use crate::status::{self, Status};
 
 /// Runs until the member stops.
 pub async fn run<S: Span>(engine: Arc<Engine>, begin_span: impl Fn(&pb::CompactionRequest) -> S) {
@@ -104,7 +104,7 @@ pub async fn compact<S: Span>(
     let request = pb::CompactionRequest { revision, physical: false };
     match engine.propose_in(&begin_span(&request), &Default::default(), Field::Compaction, &request).await {
         Ok(_) => Ok(()),
-        Err(status) if status == status::COMPACTED => Ok(()),
+        Err(status) if status == grpc_status::COMPACTED => Ok(()),
         Err(status) => Err(status),
     }
 }

@@ -9,8 +9,8 @@ use proto::etcdserverpb as pb;
 use raft::Index;
 use tokio::sync::Semaphore;
 
+use crate::grpc_status;
 use crate::handle::{AuthInfo, Engine, Field, Span};
-use crate::status;
 
 /// Interval at which expired leases are collected.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -74,8 +74,8 @@ async fn revoke(engine: &Engine, span: impl Span, id: i64, precondition: Precond
     let root = engine.own_identity();
     match engine.propose_as_leader(precondition, &span, &root, Field::LeaseRevoke, &request).await {
         Ok(_) => {}
-        Err(status) if status == status::LEASE_NOT_FOUND => {}
-        Err(status) if status == status::PROPOSAL_DROPPED => engine.leases().retry_soon(id),
+        Err(status) if status == grpc_status::LEASE_NOT_FOUND => {}
+        Err(status) if status == grpc_status::PROPOSAL_DROPPED => engine.leases().retry_soon(id),
         Err(status) => {
             log::warning!(
                 "failed to revoke lease",

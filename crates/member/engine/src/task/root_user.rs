@@ -13,9 +13,9 @@ use settings::Config;
 use store::AuthState;
 use store::auth::ROOT;
 
-use crate::end::StartError;
+use crate::end_reason::StartError;
+use crate::grpc_status::{self, Status};
 use crate::handle::{AuthInfo, Engine, Field};
-use crate::status::{self, Status};
 
 /// Maximum password length of bcrypt, in bytes.
 const PASSWORD_BYTES_MAX: usize = 72;
@@ -136,7 +136,7 @@ async fn hash_password(engine: &Engine) -> Result<String, Status> {
             bcrypt::hash_with_result(password, config.bcrypt_cost()).map_err(|error| error.to_string())?;
         Ok(BASE64_STANDARD.encode(hashed.format_for_version(bcrypt::Version::TwoA)))
     };
-    engine.background().run(hash).await.ok_or(status::STOPPED)?.map_err(Status::unknown)
+    engine.background().run(hash).await.ok_or(grpc_status::STOPPED)?.map_err(Status::unknown)
 }
 
 fn read_password(config: &Config) -> Result<String, StartError> {

@@ -22,8 +22,8 @@ use super::background::Background;
 use super::compaction_log::CompactionLog;
 use super::mailbox::{Receiver, Sender};
 use super::{jobs, synced};
-use crate::applied::AppliedState;
-use crate::end::Failure;
+use crate::end_reason::Failure;
+use crate::published_state::AppliedState;
 use crate::stats::Stats;
 use crate::thread::leases::Leases;
 use crate::thread::watch::Hub;
@@ -150,8 +150,8 @@ impl Apply {
         if self.failure.is_set() {
             return None;
         }
-        let result =
-            work(self).map_err(|Fatal { what, error, finding }| crate::end::Fatal::new(what, error, finding));
+        let result = work(self)
+            .map_err(|Fatal { what, error, finding }| crate::end_reason::Fatal::new(what, error, finding));
         result.map_err(|fatal| self.failure.set_fatal(fatal)).ok()
     }
 

@@ -19,7 +19,7 @@ use usage::{Demand, Flow, Limits};
 
 use grpc::listener::Remote;
 
-use crate::gate::Gate;
+use crate::admission::Gate;
 
 /// The cost of any work in the gate. The value is large, so that the gate can divide it into shares.
 const SLOT: Demand = Demand { cost: 1 << 16, bytes: 0 };

@@ -8,7 +8,7 @@ use replica::{ControlJob, SealedBuffer, SyncedIndex};
 
 use super::mailbox::{Receiver, Sender};
 use super::{jobs, synced};
-use crate::end::Failure;
+use crate::end_reason::Failure;
 use crate::stats::{CommitTimes, Stats};
 
 /// Runs the commit thread until it receives [`jobs::Commit::Stop`]. A failed commit ends the member.

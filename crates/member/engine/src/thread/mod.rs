@@ -20,7 +20,7 @@ pub mod watch;
 
 use std::thread::JoinHandle;
 
-use crate::end::Failure;
+use crate::end_reason::Failure;
 
 /// Starts a thread without which the member cannot work. A panic of that thread ends the member.
 pub fn spawn(

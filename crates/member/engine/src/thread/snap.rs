@@ -10,8 +10,8 @@ use replica::{FileJob, FileStep, LogJob, ReadEntries, SnapshotFiles};
 
 use super::jobs;
 use super::mailbox::{Receiver, Sender};
-use crate::applied::Leadership;
-use crate::end::Failure;
+use crate::end_reason::Failure;
+use crate::published_state::Leadership;
 use crate::stats::Stats;
 
 /// Time between two log lines about writes that wait for the backup.

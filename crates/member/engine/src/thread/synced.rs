@@ -5,7 +5,7 @@ use std::time::Duration;
 use raft::Index;
 use replica::SyncedIndex;
 
-use crate::end::Failure;
+use crate::end_reason::Failure;
 
 /// Pause between two checks of the index.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(2);

@@ -12,7 +12,7 @@ use replica::{FileJob, LogJob, LogOutput, LogStep, LogWriter};
 
 use super::jobs;
 use super::mailbox::{Receiver, Sender};
-use crate::end::Failure;
+use crate::end_reason::Failure;
 use crate::stats::Stats;
 
 /// Sends messages to other members. Never blocks: if a queue is full, messages are dropped.

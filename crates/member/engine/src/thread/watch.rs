@@ -21,9 +21,9 @@ use replica::EventQueue;
 use store::{ApplyError, AuthState, Session, StoreReader};
 use tokio::sync::{Notify, mpsc};
 
-use crate::end::Failure;
+use crate::end_reason::Failure;
+use crate::grpc_status::IntoStatus;
 use crate::stats::Stats;
-use crate::status::IntoStatus;
 use crate::thread::mailbox::{Receiver, Sender, mailbox};
 use crate::thread::space::SpaceRequest;
 use crate::waiters;

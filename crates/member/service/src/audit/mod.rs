@@ -17,9 +17,9 @@ use std::time::{Duration, Instant, SystemTime};
 use ::audit::policy::MethodPolicy;
 use ::audit::{Action, Certificate, Level, Policy, Record, Stage, Subject};
 use bytes::Bytes;
-use engine::end::StartError;
+use engine::end_reason::StartError;
+use engine::grpc_status::{self, Code, Status};
 use engine::stats::Stats;
-use engine::status::{self, Code, Status};
 use golang::OpError;
 use grpc::listener::Client;
 use grpc::response_body::Body;
@@ -232,7 +232,7 @@ impl Method {
         };
 
         if tokio::time::timeout_at(deadline, unblocked).await.is_err() {
-            return Err(status::AUDIT_BLOCKED);
+            return Err(grpc_status::AUDIT_BLOCKED);
         }
 
         std::mem::forget(refused);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 
 use ::audit::{Record, Stage};
-use engine::status::{Code, Status};
+use engine::grpc_status::{Code, Status};
 use mvcc::watch::{Kind, Refusal, WatchId, WatchOutput};
 use parking_lot::Mutex;
 use proto::etcdserverpb as pb;

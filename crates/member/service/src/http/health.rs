@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use engine::stats::cause::Cause;
-use engine::status::{self, OrStatus, Status};
+use engine::grpc_status::{self, OrStatus, Status};
+use engine::stats::fault_cause::Cause;
 use grpc::page::unescape;
 use grpc::response_body::Body;
 use http::{Method, Response, StatusCode};
@@ -201,7 +201,8 @@ async fn unreadable(member: &Arc<Member>, parameters: &Parameters) -> Option<Str
         if parameters.serializable { Consistency::Serializable } else { Consistency::Linearizable };
     let status = read(member, consistency).await.err()?;
     // In etcd, only this check has a deadline of its own, which expires before the timeout of the request.
-    let text = if status == status::TIMEOUT { status::DEADLINE } else { status }.message.into_owned();
+    let text =
+        if status == grpc_status::TIMEOUT { grpc_status::DEADLINE } else { status }.message.into_owned();
     log::warning!("serving /health false; Range fails", "error" = text.clone());
     Some(format!("RANGE ERROR:{text}"))
 }

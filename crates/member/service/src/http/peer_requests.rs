@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use engine::grpc_status::{self, OrStatus, Status};
 use engine::peer::{client, rpc_client};
-use engine::status::{self, OrStatus, Status};
 use grpc::response_body::Body;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
@@ -102,7 +102,7 @@ async fn renew(member: &Arc<Member>, request: Request<Incoming>) -> Response<Bod
     match renewal.await.map(|()| lease[0].ttl) {
         Ok(Some(0)) => refuse(StatusCode::NOT_FOUND, "lease not found"),
         Ok(Some(ttl)) => protobuf(&pb::LeaseKeepAliveResponse { header: None, id: request.id, ttl }),
-        Ok(None) => refuse(StatusCode::BAD_REQUEST, status::NOT_PRIMARY_LESSOR.message.as_ref()),
+        Ok(None) => refuse(StatusCode::BAD_REQUEST, grpc_status::NOT_PRIMARY_LESSOR.message.as_ref()),
         Err(status) => refuse(StatusCode::BAD_REQUEST, status.message.as_ref()),
     }
 }
@@ -120,7 +120,7 @@ async fn renew_all(
 
     let start = std::time::Instant::now();
     let confirmed =
-        member.ask_quorum().await.and_then(|confirmed| confirmed.ok_or(status::NOT_PRIMARY_LESSOR));
+        member.ask_quorum().await.and_then(|confirmed| confirmed.ok_or(grpc_status::NOT_PRIMARY_LESSOR));
     let confirmation = confirmed.map_err(|status| refuse(StatusCode::BAD_REQUEST, &status.message))?;
     // A lease that needs the disk must not delay the leases of other clients. The follower asks for that lease again.
     let renewal = leases::renew_local(member, &mut all, Some(confirmation));
@@ -159,7 +159,9 @@ async fn time_to_live(member: &Arc<Member>, request: Request<Incoming>) -> Respo
         true => background.run_for(None, &background.reads, move |_| answer()).await.flatten(),
         false => answer(),
     };
-    response.unwrap_or_else(|| refuse(StatusCode::INTERNAL_SERVER_ERROR, &status::NOT_PRIMARY_LESSOR.message))
+    response.unwrap_or_else(|| {
+        refuse(StatusCode::INTERNAL_SERVER_ERROR, &grpc_status::NOT_PRIMARY_LESSOR.message)
+    })
 }
 
 async fn promote(member: &Arc<Member>, request: &Request<Incoming>, id: &str) -> Response<Body> {
@@ -197,11 +199,11 @@ async fn promote_as(
 }
 
 fn refuse_promotion(status: &Status) -> Response<Body> {
-    if *status == status::MEMBER_NOT_FOUND {
+    if *status == grpc_status::MEMBER_NOT_FOUND {
         refuse(StatusCode::NOT_FOUND, "membership: ID not found")
-    } else if *status == status::MEMBER_NOT_LEARNER {
+    } else if *status == grpc_status::MEMBER_NOT_LEARNER {
         refuse(StatusCode::PRECONDITION_FAILED, "membership: can only promote a learner member")
-    } else if *status == status::LEARNER_NOT_READY {
+    } else if *status == grpc_status::LEARNER_NOT_READY {
         refuse(StatusCode::PRECONDITION_FAILED, status.message.as_ref())
     } else {
         let text = "{\"message\":\"Internal Server Error\"}";
@@ -255,7 +257,7 @@ async fn hash_kv(member: &Arc<Member>, request: Request<Incoming>) -> Response<B
             );
             refuse(StatusCode::BAD_REQUEST, &error.to_string())
         }
-        None => refuse(StatusCode::INTERNAL_SERVER_ERROR, status::STOPPED.message.as_ref()),
+        None => refuse(StatusCode::INTERNAL_SERVER_ERROR, grpc_status::STOPPED.message.as_ref()),
     }
 }
 

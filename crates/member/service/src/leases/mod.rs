@@ -4,7 +4,7 @@ mod forwarder;
 
 use std::time::Duration;
 
-use engine::status::{self, Status};
+use engine::grpc_status::{self, Status};
 use engine::{Engine, Field};
 use futures_util::{StreamExt as _, stream};
 use replica::Confirmation;
@@ -52,7 +52,7 @@ pub async fn renew_local(
 
     while unanswered(leases).next().is_some() && engine.linearize_as_leader().await? {
         if tokio::time::Instant::now() >= deadline {
-            return Err(status::TIMEOUT);
+            return Err(grpc_status::TIMEOUT);
         }
 
         let mut checkpointed = Vec::new();
@@ -98,7 +98,7 @@ async fn clear_checkpoint(engine: &Engine, id: i64) -> Result<(), Status> {
 
     match engine.propose_as_leader(as_leader, &(), &anonymous, Field::LeaseCheckpoint, &request).await {
         // An ordinary proposal waits for the next leader.
-        Err(status) if status == status::PROPOSAL_DROPPED => {
+        Err(status) if status == grpc_status::PROPOSAL_DROPPED => {
             engine.propose(&anonymous, Field::LeaseCheckpoint, &request).await.map(drop)
         }
         result => result.map(drop),

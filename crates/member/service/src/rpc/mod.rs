@@ -13,9 +13,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use engine::limits;
+use engine::grpc_status::{self, Code, Status};
+use engine::request_limits;
 use engine::stats::MethodStats;
-use engine::status::{self, Code, Status};
 use engine::thread::background::Cancellation;
 use futures_util::FutureExt as _;
 use grpc::frame::{self, Decompressor, Messages};
@@ -84,7 +84,7 @@ impl Call {
         background
             .run_in_flow(self.meter.flow(), Some(self.remote), &background.reads, read)
             .await
-            .ok_or(status::STOPPED)
+            .ok_or(grpc_status::STOPPED)
     }
 
     /// Decodes a message of a streaming call, on a background thread if that takes long.
@@ -115,7 +115,7 @@ async fn send_and_wait(sink: &Sink, message: Message) -> Result<(), Status> {
         sink.send(Ok(message)).await.ok()?;
         sink.reserve_many(STREAM_AHEAD_MAX).await.ok()
     };
-    sent.await.map(drop).ok_or(status::CANCELED)
+    sent.await.map(drop).ok_or(grpc_status::CANCELED)
 }
 
 /// A method with the metadata of a call. It is cached with the request head, which calls with the same headers share.
@@ -198,7 +198,9 @@ pub fn serve(
         StreamResponse::Status(status) | StreamResponse::Rejected(_, status) => span.end_call(Some(status)),
         // Streams record their own end.
         StreamResponse::Body(Body::Stream(_)) | StreamResponse::CompressibleBody(Body::Stream(_)) => {}
-        StreamResponse::Refused { .. } | StreamResponse::Redirected(_) => span.end_call(Some(&status::SICK)),
+        StreamResponse::Refused { .. } | StreamResponse::Redirected(_) => {
+            span.end_call(Some(&grpc_status::SICK))
+        }
         _ => span.end_call(None),
     }))
 }
@@ -338,7 +340,7 @@ fn run(
                 true => tokio::time::timeout_at(at, work).await.ok(),
                 false => None,
             };
-            end(in_time.unwrap_or(StreamResponse::Status(status::DEADLINE)))
+            end(in_time.unwrap_or(StreamResponse::Status(grpc_status::DEADLINE)))
         }),
     }
 }
@@ -346,16 +348,16 @@ fn run(
 /// Counts and logs an error that stands for one limit. `too many requests` stands for several, which report themselves.
 #[cold]
 fn report_limit(meter: &Meter, error: &Status) {
-    let limit = if *error == status::TOO_MANY_OPS {
-        limits::TXN_OPERATIONS
-    } else if [status::RESPONSE_TOO_LONG, status::RESPONSE_WOULD_BE_TOO_LONG].contains(error) {
-        limits::RESPONSE_SIZE
-    } else if *error == status::REQUEST_TOO_LARGE {
-        limits::REQUEST_SIZE
-    } else if *error == status::DELETE_TOO_LARGE {
-        limits::DELETE_SIZE
-    } else if *error == status::SNAPSHOT_TOO_SLOW {
-        limits::SLOW_READER
+    let limit = if *error == grpc_status::TOO_MANY_OPS {
+        request_limits::TXN_OPERATIONS
+    } else if [grpc_status::RESPONSE_TOO_LONG, grpc_status::RESPONSE_WOULD_BE_TOO_LONG].contains(error) {
+        request_limits::RESPONSE_SIZE
+    } else if *error == grpc_status::REQUEST_TOO_LARGE {
+        request_limits::REQUEST_SIZE
+    } else if *error == grpc_status::DELETE_TOO_LARGE {
+        request_limits::DELETE_SIZE
+    } else if *error == grpc_status::SNAPSHOT_TOO_SLOW {
+        request_limits::SLOW_READER
     } else {
         return;
     };
@@ -366,11 +368,11 @@ fn report_limit(meter: &Meter, error: &Status) {
 #[cold]
 fn not_received(call: &Call, error: Status) -> StreamResponse {
     if error == frame::TOO_MANY_UPLOADS {
-        call.meter.report(limits::UPLOADS);
+        call.meter.report(request_limits::UPLOADS);
     } else if error == frame::UPLOAD_STALLED {
         call.meter.report(grpc::refusals::STALLED_CLIENT);
     } else if error.code == Code::ResourceExhausted {
-        call.meter.report(limits::REQUEST_SIZE);
+        call.meter.report(request_limits::REQUEST_SIZE);
     }
     StreamResponse::Status(error)
 }
@@ -382,7 +384,10 @@ fn decompressor(member: Arc<Member>, remote: Remote) -> Decompressor {
         Box::pin(async move {
             let background = member.background();
             let decompress = move |_: &_| gzip::decompress(&compressed, limit);
-            background.run_for(Some(remote), &background.reads, decompress).await.ok_or(status::CANCELED)?
+            background
+                .run_for(Some(remote), &background.reads, decompress)
+                .await
+                .ok_or(grpc_status::CANCELED)?
         })
     })
 }

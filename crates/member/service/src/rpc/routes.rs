@@ -1,6 +1,6 @@
 //! The handler of each method.
 
-use engine::status::{Code, Status};
+use engine::grpc_status::{Code, Status};
 use proto::methods::Method;
 
 use super::Handler;

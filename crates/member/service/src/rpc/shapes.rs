@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use engine::limits;
-use engine::status::{self, Code, Status};
+use engine::grpc_status::{self, Code, Status};
+use engine::request_limits;
 use futures_util::FutureExt as _;
 use futures_util::TryFutureExt as _;
 use futures_util::future::OptionFuture;
@@ -183,7 +183,7 @@ where
     H: FnMut(&mut Context<'_>) -> Poll<Option<Result<Message, Status>>> + Send + 'static,
 {
     if steer::refuses_watch(&call) {
-        return Box::pin(ready(StreamResponse::Status(status::SICK)));
+        return Box::pin(ready(StreamResponse::Status(grpc_status::SICK)));
     }
 
     call.login = login::Login::begin(&call);
@@ -200,7 +200,7 @@ where
         let _ = login.poll_unpin(cx);
         // Check the limit first, because a busy handler may never be pending.
         let limit_reached = match (eviction.poll_unpin(cx), &mut limit) {
-            (Poll::Ready(status), _) => Poll::Ready(status.unwrap_or(status::STOPPED)),
+            (Poll::Ready(status), _) => Poll::Ready(status.unwrap_or(grpc_status::STOPPED)),
             (Poll::Pending, Some(limit)) => limit.as_mut().poll(cx),
             (Poll::Pending, None) => Poll::Pending,
         };
@@ -217,7 +217,7 @@ where
         }
         if let Some(Err(status)) = &mut next
             && is_watch
-            && *status == status::STOPPED
+            && *status == grpc_status::STOPPED
         {
             status.referral = Some(Referral::Stop);
         }
@@ -235,8 +235,8 @@ pub(super) async fn limit(call: Call) -> Status {
         }
     };
     tokio::select! {
-        () = expired => status::DEADLINE,
-        () = intercept::leader_lost(&call) => status::NO_LEADER,
+        () = expired => grpc_status::DEADLINE,
+        () = intercept::leader_lost(&call) => grpc_status::NO_LEADER,
     }
 }
 
@@ -283,9 +283,9 @@ where
         let member = call.member.clone();
         let method = Method::of_path(path_of(&call.head));
         let ended = tokio::select! {
-            () = member.wait_wrong(), if method.is_some_and(intercept::needs_right_data) => Err(status::WRONG_DATA),
+            () = member.wait_wrong(), if method.is_some_and(intercept::needs_right_data) => Err(grpc_status::WRONG_DATA),
             ended = work => ended,
-            () = sink.closed() => Err(status::CANCELED),
+            () = sink.closed() => Err(grpc_status::CANCELED),
             status = limit(call) => Err(status),
         };
 
@@ -301,7 +301,7 @@ where
 /// Logs a failure to read from a stream, unless the client has disconnected.
 pub(super) fn log_receive_error(member: &Member, status: &Status, api: &str) {
     if status.code == Code::ResourceExhausted {
-        member.stats().refusals.add(limits::REQUEST_SIZE, None);
+        member.stats().refusals.add(request_limits::REQUEST_SIZE, None);
     }
     if !matches!(status.code, Code::Canceled | Code::DeadlineExceeded) {
         let what = api.replace('-', " ");

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, ECDSA_P384_SHA384_FIXED_SIGNING, EcdsaKeyPair};
-use engine::status::{self, Status};
+use engine::grpc_status::{self, Status};
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk};
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, EncodingKey, Header, Validation};
@@ -103,7 +103,7 @@ impl Jwt {
 
     /// Issues a token for a user at an auth revision.
     pub fn sign(&self, user: &str, revision: u64, now: SystemTime) -> Result<String, Status> {
-        let key = self.signing_key.as_ref().ok_or(status::VERIFY_ONLY)?;
+        let key = self.signing_key.as_ref().ok_or(grpc_status::VERIFY_ONLY)?;
         let exp = (since_epoch(now) + self.ttl).as_secs();
         jsonwebtoken::encode(&self.header, &Claims { username: user, revision, exp }, key)
             .map_err(|error| Status::unknown(error.to_string()))

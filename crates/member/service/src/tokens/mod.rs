@@ -7,8 +7,8 @@ mod simple;
 use std::time::{Duration, SystemTime};
 
 use engine::AuthInfo;
-use engine::applied::AppliedState;
-use engine::status::{self, Status};
+use engine::grpc_status::{self, Status};
+use engine::published_state::AppliedState;
 use logging as log;
 use settings::{Config, auth_token};
 use sha2::{Digest, Sha256};
@@ -71,7 +71,7 @@ impl Tokens {
     /// and `simple_token` is the token that the applied entry has created. Signing is slow, see [`Tokens::signs`].
     pub fn issue(&self, user: &str, revision: u64, simple_token: String) -> Result<String, Status> {
         match self {
-            Tokens::None => Err(status::AUTH_FAILED),
+            Tokens::None => Err(grpc_status::AUTH_FAILED),
             Tokens::Simple(_) => Ok(simple_token),
             Tokens::Jwt(jwt) => jwt.sign(user, revision, SystemTime::now()),
         }

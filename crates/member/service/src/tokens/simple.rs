@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use engine::applied::AppliedState;
+use engine::published_state::AppliedState;
 use parking_lot::Mutex;
 use rand::RngExt;
 

@@ -11,7 +11,7 @@ mod watches;
 
 use std::sync::Arc;
 
-use engine::status::{Code, Status};
+use engine::grpc_status::{Code, Status};
 use http::HeaderMap;
 use logging as log;
 use opentelemetry::propagation::{Extractor, TextMapPropagator};
@@ -252,7 +252,7 @@ impl Drop for SampledSpan {
     fn drop(&mut self) {
         // A call that is dropped before its end was canceled by the client.
         if self.scope == Scope::Call {
-            self.end_call(Some(&engine::status::CANCELED));
+            self.end_call(Some(&engine::grpc_status::CANCELED));
         }
     }
 }

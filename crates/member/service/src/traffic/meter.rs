@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use engine::grpc_status::Code;
 use engine::stats::{CallSize, CallStats, Summary};
-use engine::status::Code;
 use grpc::MessageCounter;
 use grpc::listener::{Client, Remote};
 use grpc::memory::Account;

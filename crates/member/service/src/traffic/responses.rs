@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use engine::gate::Gate;
+use engine::admission::Gate;
 use futures_util::future::BoxFuture;
 use usage::{Demand, Limits};
 

@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use engine::Engine;
-use engine::gate::Gate;
-use engine::status::{self, Status};
+use engine::admission::Gate;
+use engine::grpc_status::{self, Status};
 use parking_lot::Mutex;
 use usage::{Demand, Limits, Window};
 
@@ -120,15 +120,15 @@ impl Writes {
         let entered = tokio::select! {
             biased;
             entered = tokio::time::timeout(engine.request_timeout(), ticket.wait()) => entered,
-            () = engine.wait_call_moves() => return Err(status::SICK),
+            () = engine.wait_call_moves() => return Err(grpc_status::SICK),
         };
         match entered {
             Ok(true) => Ok(Some(self.epoch.elapsed())),
-            Err(_) if !engine.leadership().has_leader() => Err(status::DEADLINE),
+            Err(_) if !engine.leadership().has_leader() => Err(grpc_status::DEADLINE),
             _ => {
                 engine.stats().metrics.balsa_overload_refused_requests_total.inc();
-                meter.report(engine::limits::QUEUED_WRITES);
-                Err(status::TOO_MANY_REQUESTS)
+                meter.report(engine::request_limits::QUEUED_WRITES);
+                Err(grpc_status::TOO_MANY_REQUESTS)
             }
         }
     }

@@ -8,7 +8,7 @@ use backup::{Error, Jump, Mark, Position, Source};
 use disk::OsDisk;
 use engine::Engine;
 use engine::copy::StallTimer;
-use engine::status::Status;
+use engine::grpc_status::Status;
 use objects::Remote;
 use proto::etcdserverpb::AlarmType;
 use raft::{Entry, Index, Term};
@@ -122,7 +122,7 @@ impl Source for MemberSource<'_> {
             tokio::select! {
                 biased;
                 result = self.engine.linearize() => result,
-                () = self.engine.wait_stopping() => Err(engine::status::STOPPED),
+                () = self.engine.wait_stopping() => Err(engine::grpc_status::STOPPED),
             }
         })
     }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use backup::{Mark, Marks, Position};
 use engine::Engine;
 use engine::copy::{PinnedCopy, StallTimer};
-use engine::status::Status;
+use engine::grpc_status::Status;
 use parking_lot::Mutex;
 use raft::Index;
 

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use engine::feature::health_field;
 use engine::metrics::{Family, Gauge, Row};
-use engine::stats::cause::Cause;
+use engine::stats::fault_cause::Cause;
 use engine::{Engine, Feature};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;

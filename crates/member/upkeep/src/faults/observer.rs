@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use engine::Engine;
-use engine::stats::cause::Cause;
+use engine::stats::fault_cause::Cause;
 use raft::{Index, MemberId};
 
 use super::{Fault, INTERVAL};

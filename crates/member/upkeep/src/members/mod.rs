@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use engine::Engine;
 use engine::feature::{Feature, Route, health_field};
-use engine::status::Status;
+use engine::grpc_status::Status;
 use futures_util::future::BoxFuture;
 use golang::hex;
 use http::StatusCode;

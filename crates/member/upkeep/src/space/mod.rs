@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use engine::feature::{Feature, Route, health_field};
 use engine::metrics::Row;
-use engine::{Engine, status};
+use engine::{Engine, grpc_status};
 use futures_util::future::{BoxFuture, join_all};
 use logging as log;
 use parking_lot::Mutex;
@@ -176,7 +176,7 @@ fn log_unsaved(error: std::io::Error) {
 async fn clear_alarm(engine: &Engine, alarm: OwnAlarm) -> Result<(), String> {
     let members = engine.store().members();
     let leader =
-        members.list.get(&engine.leadership().soft_state().leader.0).ok_or(status::NO_LEADER.message)?;
+        members.list.get(&engine.leadership().soft_state().leader.0).ok_or(grpc_status::NO_LEADER.message)?;
     if leader.id == engine.id() {
         engine.clear_nospace(alarm).await.map_err(|status| status.message)?;
     } else {

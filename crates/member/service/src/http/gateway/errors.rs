@@ -1,6 +1,6 @@
 //! The errors of the gateway, in the format of the emulated version. Clients choose their parser by that version.
 
-use engine::status::{Code, Status};
+use engine::grpc_status::{Code, Status};
 use grpc::response_body::Body;
 use http::{HeaderValue, Response, StatusCode, header};
 use serde_json::Value;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use engine::status::{Code, Status};
+use engine::grpc_status::{Code, Status};
 use grpc::frame;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header};

@@ -16,7 +16,7 @@ mod websocket;
 use std::sync::Arc;
 use std::time::Duration;
 
-use engine::status::{self, Code, Status};
+use engine::grpc_status::{self, Code, Status};
 use futures_util::future::{FutureExt as _, OptionFuture};
 use grpc::http1::{Http1Connection, InputEnd};
 use grpc::listener::Client;
@@ -122,10 +122,10 @@ async fn start_call(
     // All calls share `--max-concurrent-streams`, as they share one connection in Go etcd.
     let free_stream = unless_ended(&input_end, member.gateway.streams.clone().acquire_owned());
     let stream = match deadline {
-        Some(at) => tokio::time::timeout_at(at, free_stream).await.map_err(|_| status::DEADLINE)?,
+        Some(at) => tokio::time::timeout_at(at, free_stream).await.map_err(|_| grpc_status::DEADLINE)?,
         None => free_stream.await,
     };
-    let stream = stream?.map_err(|_| status::STOPPED)?;
+    let stream = stream?.map_err(|_| grpc_status::STOPPED)?;
 
     let _memory = memory.and_then(|memory| memory.long).filter(|_| rpc::keeps_request(method));
     let head = http2::Head::post(method.info().path, metadata::of(headers, deadline));
@@ -141,7 +141,7 @@ async fn start_call(
     let response = match response {
         StreamResponse::Body(body) | StreamResponse::CompressibleBody(body) => Ok(body),
         StreamResponse::Status(status) | StreamResponse::Rejected(_, status) => Err(status),
-        StreamResponse::Refused { .. } | StreamResponse::Redirected(_) => Err(status::SICK),
+        StreamResponse::Refused { .. } | StreamResponse::Redirected(_) => Err(grpc_status::SICK),
         StreamResponse::Http(_) => {
             Err(Status::from_static(Code::Internal, "the method is not a gRPC method"))
         }
@@ -156,7 +156,7 @@ async fn unless_ended<T>(input_end: &InputEnd, work: impl Future<Output = T>) ->
     tokio::select! {
         biased;
         result = work => Ok(result),
-        () = input_end.wait() => Err(status::CANCELED),
+        () = input_end.wait() => Err(grpc_status::CANCELED),
     }
 }
 
@@ -176,7 +176,7 @@ async fn unless_abandoned<T>(
     tokio::select! {
         biased;
         result = write => Ok(result),
-        () = abandoned => Err(status::CANCELED),
+        () = abandoned => Err(grpc_status::CANCELED),
     }
 }
 
@@ -206,7 +206,7 @@ async fn interruption(
     };
     tokio::select! {
         Some(Ok(status)) = OptionFuture::from(refusal) => status,
-        () = left, if matches!(method, Method::Watch | Method::ElectionObserve) => status::CANCELED,
+        () = left, if matches!(method, Method::Watch | Method::ElectionObserve) => grpc_status::CANCELED,
         else => std::future::pending().await,
     }
 }

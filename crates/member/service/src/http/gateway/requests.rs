@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use engine::limits;
-use engine::status::{self, Code, Status};
+use engine::grpc_status::{self, Code, Status};
+use engine::request_limits;
 use futures_util::{StreamExt as _, stream};
 use grpc::listener::{Client, Remote};
 use grpc::memory::{Account, Reservation, Stage};
@@ -137,7 +137,7 @@ impl Requests {
     fn admit_short(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Status> {
         let kib = u32::try_from(bytes.div_ceil(1024)).unwrap_or(u32::MAX);
         let permit = self.member.gateway.waiting_kib.clone().try_acquire_many_owned(kib);
-        permit.inspect_err(|_| self.report(limits::WAITING_JSON)).map_err(|_| TOO_MANY_WAITING)
+        permit.inspect_err(|_| self.report(request_limits::WAITING_JSON)).map_err(|_| TOO_MANY_WAITING)
     }
 
     fn report(&self, limit: grpc::refusals::Limit) {
@@ -167,7 +167,7 @@ impl Requests {
         let object = loop {
             let object = self.splitter.next_object();
             if matches!(object, Err(json::Error::TooLong(_))) {
-                self.report(limits::REQUEST_SIZE);
+                self.report(request_limits::REQUEST_SIZE);
             }
             if let Some(object) = object.map_err(refusal)? {
                 break object;
@@ -217,7 +217,7 @@ impl Requests {
             let convert = move |_: &_| json::request(method, &object);
             Box::pin(background.run_for(Some(self.remote), &background.reads, convert))
                 .await
-                .ok_or(status::STOPPED)?
+                .ok_or(grpc_status::STOPPED)?
         };
 
         self.body.release_capacity();
@@ -230,6 +230,6 @@ fn refusal(error: json::Error) -> Status {
         json::Error::Invalid(text) => Status::new(Code::InvalidArgument, text),
         json::Error::TooLong(_) => Status::new(Code::ResourceExhausted, error.to_string()),
         // Only txns can be nested, and gRPC gives this error for them.
-        json::Error::TooDeep => engine::status::TOO_MANY_OPS,
+        json::Error::TooDeep => engine::grpc_status::TOO_MANY_OPS,
     }
 }

@@ -4,7 +4,7 @@ use std::future::poll_fn;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use engine::status::{Code, Status};
+use engine::grpc_status::{Code, Status};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::future::{MaybeDone, maybe_done};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::buf::Chain;
 use bytes::{Buf as _, Bytes};
-use engine::status::{Code, Status};
+use engine::grpc_status::{Code, Status};
 use futures_util::StreamExt as _;
 use grpc::http1::{Http1Connection, ReadAhead};
 use grpc::response_body::Body;
@@ -140,7 +140,10 @@ async fn run(
                 Ok(Message::Close(reason)) => writer.lock().await.send(Frame::close(reason)).await.ok()?,
                 Ok(Message::Pong(_) | Message::Frame(_)) => {}
                 Err(Error::Capacity(reason)) => {
-                    member.stats().refusals.add(engine::limits::REQUEST_SIZE, Some(connection.client.remote));
+                    member
+                        .stats()
+                        .refusals
+                        .add(engine::request_limits::REQUEST_SIZE, Some(connection.client.remote));
                     return Some(Status::new(Code::ResourceExhausted, reason.to_string()));
                 }
                 Err(_) => break,
@@ -175,7 +178,7 @@ async fn run(
         biased;
         error = respond => error,
         error = receive => error,
-        () = member.wait_stopping() => Some(engine::status::STOPPED),
+        () = member.wait_stopping() => Some(engine::grpc_status::STOPPED),
     };
 
     let close = async {

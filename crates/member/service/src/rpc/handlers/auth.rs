@@ -2,7 +2,7 @@
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use engine::Field;
-use engine::status::{self, OrStatus, Status};
+use engine::grpc_status::{self, OrStatus, Status};
 use logging as log;
 use proto::authpb::Permission;
 use proto::etcdserverpb as pb;
@@ -29,9 +29,9 @@ macro_rules! proposed {
                     call.member.fill_header(&mut response.header);
                     Ok(response)
                 }
-                Ok(_) => Err(status::UNEXPECTED_RESULT),
+                Ok(_) => Err(grpc_status::UNEXPECTED_RESULT),
                 Err(status) => {
-                    if status == status::INVALID_AUTH_MGMT {
+                    if status == grpc_status::INVALID_AUTH_MGMT {
                         request.log_rejected(&before);
                     }
                     Err(status)
@@ -103,7 +103,7 @@ pub async fn role_grant_permission(
 
     // A client that leaves must not stop the steps halfway.
     let steps = tokio::spawn(replace_permissions(call, request.name, granted, stand_ins));
-    steps.await.map_err(|_| status::STOPPED)??;
+    steps.await.map_err(|_| grpc_status::STOPPED)??;
     Ok(response)
 }
 
@@ -183,7 +183,7 @@ async fn run_hash<T: Send + 'static>(
 ) -> Result<T, Status> {
     let background = call.member.background();
     let done = background.run_for(Some(call.remote), &background.passwords, |_| work());
-    done.await.ok_or(status::STOPPED)
+    done.await.ok_or(grpc_status::STOPPED)
 }
 
 /// Returns the bcrypt hash of a password in base64, the format of the replicated request.
@@ -234,22 +234,22 @@ pub async fn authenticate(
                     background
                         .run_for(None, &background.signatures, |_| issue())
                         .await
-                        .ok_or(status::STOPPED)??
+                        .ok_or(grpc_status::STOPPED)??
                 } else {
                     issue()?
                 };
                 member.fill_header(&mut response.header);
                 Ok(response)
             }
-            _ => Err(status::UNEXPECTED_RESULT),
+            _ => Err(grpc_status::UNEXPECTED_RESULT),
         };
     }
 }
 
 fn log_rejected_login(user: &str, status: &Status) {
-    let reason = if *status == status::AUTH_FAILED {
+    let reason = if *status == grpc_status::AUTH_FAILED {
         "auth: authentication failed, invalid user ID or password"
-    } else if *status == status::UNSUPPORTED_PASSWORD {
+    } else if *status == grpc_status::UNSUPPORTED_PASSWORD {
         "auth: authentication failed, password was given for no password user"
     } else {
         return;
@@ -261,11 +261,11 @@ fn log_rejected_login(user: &str, status: &Status) {
 async fn check_password(call: &Call, request: &pb::AuthenticateRequest) -> Result<u64, Status> {
     let auth = call.member.store().auth();
     if !auth.enabled {
-        return Err(status::AUTH_NOT_ENABLED);
+        return Err(grpc_status::AUTH_NOT_ENABLED);
     }
 
     let stored = match auth.users.get(&request.name) {
-        Some(user) if user.has_no_password() => return Err(status::UNSUPPORTED_PASSWORD),
+        Some(user) if user.has_no_password() => return Err(grpc_status::UNSUPPORTED_PASSWORD),
         Some(user) => String::from_utf8_lossy(&user.record.password).into_owned(),
         None => unmatchable_hash(call.member.config().bcrypt_cost()),
     };
@@ -277,7 +277,7 @@ async fn check_password(call: &Call, request: &pb::AuthenticateRequest) -> Resul
             "user-name" = &request.name,
             "bcrypt-cost-max" = cost_max
         );
-        return Err(status::AUTH_FAILED);
+        return Err(grpc_status::AUTH_FAILED);
     }
 
     let member = call.member.clone();
@@ -290,7 +290,7 @@ async fn check_password(call: &Call, request: &pb::AuthenticateRequest) -> Resul
         return Ok(auth.revision);
     }
     log::info!("invalid password", "user-name" = &request.name);
-    Err(status::AUTH_FAILED)
+    Err(grpc_status::AUTH_FAILED)
 }
 
 /// Maximum bcrypt cost that a login checks, unless `--bcrypt-cost` is greater. A check at this cost takes some seconds.

@@ -11,7 +11,7 @@
 //! until its key is deleted.
 
 use bytes::Bytes;
-use engine::status::{self, IntoStatus, OrStatus, Status};
+use engine::grpc_status::{self, IntoStatus, OrStatus, Status};
 use mvcc::{KvReader, RangeQuery, SortOrder, SortTarget};
 use prost::Message as _;
 use proto::etcdserverpb as pb;
@@ -79,7 +79,7 @@ impl<C: ClaimClient> Claim<C> {
             let claim = Claim::create(client, prefix, value, lease, || sender.is_closed()).await;
             drop(sender.send(claim));
         });
-        receiver.await.map_err(|_| status::STOPPED)?
+        receiver.await.map_err(|_| grpc_status::STOPPED)?
     }
 
     async fn create(
@@ -149,7 +149,7 @@ impl<C: ClaimClient> Claim<C> {
             let (position, _) = self.position().await?;
             // The read may have waited for long. Meanwhile the client may have released the name.
             if is_canceled() {
-                return Err(status::CANCELED);
+                return Err(grpc_status::CANCELED);
             }
 
             match position {

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use ::raft::{ConfChangeKind, MemberId};
+use engine::grpc_status::{self, Status};
 use engine::peer::normalized_urls;
 use engine::peer::rpc_client::{self, RequestError};
-use engine::status::{self, Status};
 use http::StatusCode;
 use logging as log;
 use proto::etcdserverpb as pb;
@@ -29,13 +29,13 @@ const LEARNER_READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// applied the previous one, so a check against an outdated list of members could permit the loss of the quorum.
 async fn committed_members(member: &Member) -> Result<Members, Status> {
     let applied = member.applied().wait_for_index(member.leadership().commit_index());
-    tokio::time::timeout(member.request_timeout(), applied).await.map_err(|_| status::TIMEOUT)?;
+    tokio::time::timeout(member.request_timeout(), applied).await.map_err(|_| grpc_status::TIMEOUT)?;
     Ok(Members::clone(&member.store().members()))
 }
 
 /// Cluster/MemberAdd.
 pub async fn add(call: Call, request: pb::MemberAddRequest) -> Result<pb::MemberAddResponse, Status> {
-    let mut urls = normalized_urls(&request.peer_ur_ls).ok_or(status::MEMBER_BAD_URLS)?;
+    let mut urls = normalized_urls(&request.peer_ur_ls).ok_or(grpc_status::MEMBER_BAD_URLS)?;
     urls.sort();
     call.require_admin().await?;
 
@@ -47,18 +47,18 @@ pub async fn add(call: Call, request: pb::MemberAddRequest) -> Result<pb::Member
                 "rejecting member add request; not enough healthy members",
                 "local-member-id" = hex(member.id()),
                 "requested-member-add" = urls.join(","),
-                "error" = status::NOT_ENOUGH_STARTED.message.as_ref()
+                "error" = grpc_status::NOT_ENOUGH_STARTED.message.as_ref()
             );
-            return Err(status::NOT_ENOUGH_STARTED);
+            return Err(grpc_status::NOT_ENOUGH_STARTED);
         }
         if !connected_to_quorum(member, &members) {
             log::warning!(
                 "rejecting member add request; local member has not been connected to majority peers, reconfigure breaks active quorum",
                 "local-member-id" = hex(member.id()),
                 "requested-member-add" = urls.join(","),
-                "error" = status::UNHEALTHY.message.as_ref()
+                "error" = grpc_status::UNHEALTHY.message.as_ref()
             );
-            return Err(status::UNHEALTHY);
+            return Err(grpc_status::UNHEALTHY);
         }
     }
 
@@ -88,18 +88,18 @@ pub async fn remove(
                 "rejecting member remove request; not enough healthy members",
                 "local-member-id" = hex(member.id()),
                 "requested-member-remove-id" = hex(request.id),
-                "error" = status::NOT_ENOUGH_STARTED.message.as_ref()
+                "error" = grpc_status::NOT_ENOUGH_STARTED.message.as_ref()
             );
-            return Err(status::NOT_ENOUGH_STARTED);
+            return Err(grpc_status::NOT_ENOUGH_STARTED);
         }
         if !has_quorum_without(member, &members, request.id) {
             log::warning!(
                 "rejecting member remove request; local member has not been connected to all peers, reconfigure breaks active quorum",
                 "local-member-id" = hex(member.id()),
                 "requested-member-remove" = hex(request.id),
-                "error" = status::UNHEALTHY.message.as_ref()
+                "error" = grpc_status::UNHEALTHY.message.as_ref()
             );
-            return Err(status::UNHEALTHY);
+            return Err(grpc_status::UNHEALTHY);
         }
     }
 
@@ -127,7 +127,7 @@ pub async fn update(
     let is_known = call.member.store().members().list.contains_key(&request.id);
     // For an unknown member, the error is "member not found", whatever the URLs are.
     let urls = if is_known {
-        normalized_urls(&request.peer_ur_ls).ok_or(status::MEMBER_BAD_URLS)?
+        normalized_urls(&request.peer_ur_ls).ok_or(grpc_status::MEMBER_BAD_URLS)?
     } else {
         request.peer_ur_ls
     };
@@ -158,11 +158,11 @@ pub async fn promote(
     // The leader would not know a caller without a token: a certificate cannot be forwarded.
     let is_known_by_certificate = member.store().is_auth_enabled() && call.token().is_none();
     let members = match promote_local(member, request.id).await {
-        Err(status) if status == status::NOT_LEADER && is_known_by_certificate => count_promotion(
+        Err(status) if status == grpc_status::NOT_LEADER && is_known_by_certificate => count_promotion(
             member,
             promote_learner(member, request.id, has_applied_all(member, request.id)).await,
         )?,
-        Err(status) if status == status::NOT_LEADER => promote_at_leader(&call, request.id).await?,
+        Err(status) if status == grpc_status::NOT_LEADER => promote_at_leader(&call, request.id).await?,
         promoted => promoted?,
     };
     Ok(pb::MemberPromoteResponse { header: member.bare_header(), members: list_to_proto(&members) })
@@ -171,7 +171,7 @@ pub async fn promote(
 /// Promotes a learner. Fails unless this member is the leader, the only member that knows the learner's progress.
 pub async fn promote_local(member: &Member, id: u64) -> Result<Vec<store::Member>, Status> {
     if !member.leadership().is_leader() {
-        return Err(status::NOT_LEADER);
+        return Err(grpc_status::NOT_LEADER);
     }
     count_promotion(member, promote_learner(member, id, has_most_entries(member, id)).await)
 }
@@ -191,9 +191,9 @@ fn count_promotion(
 
 /// Returns the reason of a failed promotion for metrics, in the internal error texts of etcd.
 fn promote_reason(status: &Status) -> &str {
-    if *status == status::MEMBER_NOT_FOUND {
+    if *status == grpc_status::MEMBER_NOT_FOUND {
         "membership: ID not found"
-    } else if *status == status::MEMBER_NOT_LEARNER {
+    } else if *status == grpc_status::MEMBER_NOT_LEARNER {
         "membership: can only promote a learner member"
     } else {
         &status.message
@@ -223,7 +223,7 @@ async fn promote_at_leader(call: &Call, id: u64) -> Result<Vec<store::Member>, S
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
         if left.is_zero() {
-            return Err(status::TIMEOUT);
+            return Err(grpc_status::TIMEOUT);
         }
         if member.leadership().is_leader() {
             return promote_local(member, id).await;
@@ -231,13 +231,15 @@ async fn promote_at_leader(call: &Call, id: u64) -> Result<Vec<store::Member>, S
         if let Some(urls) = member.leader_urls() {
             match rpc_client::promote(member.peers().dialer(), &urls, id, call.token(), left).await {
                 Ok(members) => return Ok(members),
-                Err(RequestError::Refused(StatusCode::NOT_FOUND, _)) => return Err(status::MEMBER_NOT_FOUND),
+                Err(RequestError::Refused(StatusCode::NOT_FOUND, _)) => {
+                    return Err(grpc_status::MEMBER_NOT_FOUND);
+                }
                 Err(RequestError::Refused(StatusCode::PRECONDITION_FAILED, text)) => {
                     // Both refusals have the same HTTP status in etcd's protocol, so only the text tells them apart.
-                    if text.contains(status::LEARNER_NOT_READY.message.as_ref()) {
-                        return Err(status::LEARNER_NOT_READY);
+                    if text.contains(grpc_status::LEARNER_NOT_READY.message.as_ref()) {
+                        return Err(grpc_status::LEARNER_NOT_READY);
                     }
-                    return Err(status::MEMBER_NOT_LEARNER);
+                    return Err(grpc_status::MEMBER_NOT_LEARNER);
                 }
                 // The leader may have changed.
                 Err(_) => {}
@@ -252,14 +254,14 @@ async fn has_most_entries(member: &Member, id: u64) -> Result<bool, Status> {
     let status = member.node_status().await?;
     let matched = |id: u64| status.peers.iter().find(|p| p.id.0 == id).map(|p| p.matched.0);
     let leader = matched(member.id()).unwrap_or(status.last_index.0).max(1);
-    let learner = matched(id).ok_or(status::MEMBER_NOT_FOUND)?;
+    let learner = matched(id).ok_or(grpc_status::MEMBER_NOT_FOUND)?;
     Ok(learner as f64 >= LEARNER_READY * leader as f64)
 }
 
 /// Returns whether the learner can complete a linearizable read, which requires all committed entries. Members of
 /// Balsa and of etcd do such a read before they tell whether the cluster is being downgraded.
 async fn has_applied_all(member: &Member, id: u64) -> Result<bool, Status> {
-    let urls = member.store().members().list.get(&id).ok_or(status::MEMBER_NOT_FOUND)?.peer_urls.clone();
+    let urls = member.store().members().list.get(&id).ok_or(grpc_status::MEMBER_NOT_FOUND)?.peer_urls.clone();
     Ok(rpc_client::downgrade_enabled(member.peers().dialer(), &urls, LEARNER_READ_TIMEOUT).await.is_ok())
 }
 
@@ -270,20 +272,20 @@ async fn check_learner_ready(
 ) -> Result<(), Status> {
     let members = member.store().members();
     match members.list.get(&id) {
-        None => return Err(status::MEMBER_NOT_FOUND),
-        Some(m) if !m.is_learner => return Err(status::MEMBER_NOT_LEARNER),
+        None => return Err(grpc_status::MEMBER_NOT_FOUND),
+        Some(m) if !m.is_learner => return Err(grpc_status::MEMBER_NOT_LEARNER),
         Some(_) => {}
     }
 
     if !is_in_sync.await? {
-        return Err(status::LEARNER_NOT_READY);
+        return Err(grpc_status::LEARNER_NOT_READY);
     }
 
     let started = members.list.values().filter(|m| !m.is_learner && m.is_started()).count() + 1;
     let voters = members.voters().count() + 1;
     let quorum = voters / 2 + 1;
     if member.config().strict_reconfig_check && started < quorum {
-        return Err(status::NOT_ENOUGH_STARTED);
+        return Err(grpc_status::NOT_ENOUGH_STARTED);
     }
     Ok(())
 }

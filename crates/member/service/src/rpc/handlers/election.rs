@@ -1,7 +1,7 @@
 //! The service v3electionpb.Election. The oldest key with the prefix of the election belongs to the leader, and its
 //! value is the proclaimed value.
 
-use engine::status::{self, Status};
+use engine::grpc_status::{self, Status};
 use grpc::message::Message;
 use mvcc::watch::{Kind, WatchOutput, WatchSpec};
 use prost::Message as _;
@@ -62,7 +62,7 @@ async fn if_still_leader(
     then: Op,
 ) -> Result<pb::TxnResponse, Status> {
     if leader.key.is_empty() {
-        return Err(Status::unknown(status::EMPTY_KEY.message));
+        return Err(Status::unknown(grpc_status::EMPTY_KEY.message));
     }
     let condition = claim::created_at(&leader.key, leader.rev);
     LocalClient::new(call).await?.txn(claim::only_if(condition, then)).await

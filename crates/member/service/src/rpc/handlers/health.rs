@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use engine::status::{self, Code, Status};
+use engine::grpc_status::{self, Code, Status};
 use grpc::message::Message;
 use pb::health_check_response::ServingStatus;
 use prost::Message as _;
@@ -41,12 +41,12 @@ pub async fn watch(call: Call, request: pb::HealthCheckRequest, sink: Sink) -> R
         let now = if request.service.is_empty() { serving(&call) } else { unknown };
         if last != Some(now) {
             let message = Message::Encoded(now.encode_to_vec().into());
-            sink.send(Ok(message)).await.map_err(|_| status::CANCELED)?;
+            sink.send(Ok(message)).await.map_err(|_| grpc_status::CANCELED)?;
             last = Some(now);
         }
         tokio::select! {
             () = tokio::time::sleep(INTERVAL) => {}
-            () = call.member.wait_stopping() => return Err(status::STOPPED),
+            () = call.member.wait_stopping() => return Err(grpc_status::STOPPED),
         }
     }
 }

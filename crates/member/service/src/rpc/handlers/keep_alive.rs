@@ -3,7 +3,7 @@
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use engine::status::{OrStatus, Status};
+use engine::grpc_status::{OrStatus, Status};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use grpc::frame::{self, Messages};

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{BufMut, Bytes, BytesMut};
+use engine::grpc_status::{self, OrStatus, Status};
 use engine::resources::Budgets;
 use engine::stats::Summary;
-use engine::status::{self, OrStatus, Status};
 use engine::thread::background::Cancellation;
 use engine::{AuthInfo, Field};
 use grpc::memory::{Reservation, Stage};
@@ -86,7 +86,7 @@ pub async fn range(call: Call, request: pb::RangeRequest) -> Result<Message, Sta
     let header = call.member.header_at(found.revision);
     let (head, records, tail) = encode_parts(header, found);
     let len = list_len(&head, &records, &tail);
-    check_len(len).inspect_err(|_| call.meter.report(engine::limits::RESPONSE_SIZE))?;
+    check_len(len).inspect_err(|_| call.meter.report(engine::request_limits::RESPONSE_SIZE))?;
 
     if let Some(turn) = call.meter.turn_to_respond(len, memory_bytes(&records, len)) {
         turn.await;
@@ -106,7 +106,7 @@ fn memory_bytes(records: &Records, len: usize) -> usize {
 fn check_len(len: usize) -> Result<(), Status> {
     if len > MESSAGE_BYTES_MAX {
         let text = format!("grpc: trying to send message larger than max ({len} vs. {MESSAGE_BYTES_MAX})");
-        return Err(Status::new(status::Code::ResourceExhausted, text));
+        return Err(Status::new(grpc_status::Code::ResourceExhausted, text));
     }
     Ok(())
 }
@@ -115,7 +115,7 @@ fn check_len(len: usize) -> Result<(), Status> {
 async fn checked_range(call: &Call, request: &pb::RangeRequest) -> Result<RangeOutput, Status> {
     let member = &call.member;
     if !request.serializable && member.is_learner() {
-        return Err(status::NOT_FOR_LEARNER);
+        return Err(grpc_status::NOT_FOR_LEARNER);
     }
     store::check::check_range(request).or_status()?;
 
@@ -213,10 +213,10 @@ pub async fn range_stream(call: Call, mut request: pb::RangeRequest, sink: Sink)
     // As in etcd, a sort target without a sort order is permitted. The records are then sorted like those of Range.
     let sort = (request.sort_target(), request.sort_order());
     if !matches!(sort, (_, SortOrder::None) | (SortTarget::Key, SortOrder::Ascend)) {
-        return Err(status::RANGE_STREAM_SORT);
+        return Err(grpc_status::RANGE_STREAM_SORT);
     }
     if filters.iter().any(|f| *f != 0) {
-        return Err(status::RANGE_STREAM_FILTER);
+        return Err(grpc_status::RANGE_STREAM_FILTER);
     }
 
     let _span = call.span.child(&StreamedRange(&request));
@@ -312,7 +312,7 @@ pub async fn put(call: Call, request: pb::PutRequest) -> Result<Message, Status>
             call.member.fill_header(&mut response.header);
             Ok(Message::of(&response).holding(memory))
         }
-        _ => Err(status::UNEXPECTED_RESULT),
+        _ => Err(grpc_status::UNEXPECTED_RESULT),
     }
 }
 
@@ -341,7 +341,7 @@ pub async fn delete_range(call: Call, request: pb::DeleteRangeRequest) -> Result
             call.member.fill_header(&mut response.header);
             Ok(Message::of(&response).holding(memory))
         }
-        _ => Err(status::UNEXPECTED_RESULT),
+        _ => Err(grpc_status::UNEXPECTED_RESULT),
     }
 }
 
@@ -394,7 +394,7 @@ async fn decode_txn(call: &Call, bytes: Bytes) -> Result<pb::TxnRequest, Status>
 /// `--max-txn-ops`.
 fn checked_txn(member: &Member, audited: &AuditedCall, bytes: &Bytes) -> Result<pb::TxnRequest, Status> {
     let request = store::decode_txn(bytes).map_err(|reason| match reason {
-        DecodeTxnError::TooDeep => engine::status::TOO_MANY_OPS,
+        DecodeTxnError::TooDeep => engine::grpc_status::TOO_MANY_OPS,
         DecodeTxnError::Malformed(reason) => frame::malformed(reason),
     })?;
 
@@ -503,7 +503,7 @@ pub async fn run_txn(
             member.fill_header(&mut response.header);
             Ok(response)
         }
-        _ => Err(status::UNEXPECTED_RESULT),
+        _ => Err(grpc_status::UNEXPECTED_RESULT),
     }
 }
 
@@ -519,7 +519,7 @@ pub async fn compact(call: Call, request: pb::CompactionRequest) -> Result<pb::C
             call.member.fill_header(&mut response.header);
             Ok(response)
         }
-        _ => Err(status::UNEXPECTED_RESULT),
+        _ => Err(grpc_status::UNEXPECTED_RESULT),
     }
 }
 
@@ -533,7 +533,7 @@ async fn wait_for_physical_compaction(member: &Member, revision: i64) -> Result<
         }
         tokio::select! {
             () = tokio::time::sleep(COMPACTION_POLL_INTERVAL) => {}
-            () = member.wait_stopping() => return Err(status::STOPPED),
+            () = member.wait_stopping() => return Err(grpc_status::STOPPED),
         }
     }
     member.flush().await

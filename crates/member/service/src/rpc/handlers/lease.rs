@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use engine::Field;
+use engine::grpc_status::{self, OrStatus, Status};
 use engine::peer::rpc_client;
-use engine::status::{self, OrStatus, Status};
 use engine::thread::background::Cancellation;
 use grpc::message::Message;
 use proto::etcdserverpb as pb;
@@ -32,7 +32,7 @@ pub async fn grant(call: Call, mut request: pb::LeaseGrantRequest) -> Result<pb:
             call.member.fill_header(&mut response.header);
             Ok(response)
         }
-        _ => Err(status::UNEXPECTED_RESULT),
+        _ => Err(grpc_status::UNEXPECTED_RESULT),
     }
 }
 
@@ -42,7 +42,7 @@ pub async fn revoke(call: Call, request: pb::LeaseRevokeRequest) -> Result<pb::L
     let auth_info = call.user().await?;
     call.check_for_older_members(&auth_info, |permission| permission.lease_keys_write(request.id)).await?;
     let revoked = call.write(&span, &auth_info, Field::LeaseRevoke, &request, 0).await;
-    if matches!(&revoked, Err(status) if *status == status::LEASE_NOT_FOUND) {
+    if matches!(&revoked, Err(status) if *status == grpc_status::LEASE_NOT_FOUND) {
         call.audited.set_deleted_keys(&[]);
     }
     match revoked? {
@@ -52,7 +52,7 @@ pub async fn revoke(call: Call, request: pb::LeaseRevokeRequest) -> Result<pb::L
             call.member.fill_header(&mut response.header);
             Ok(response)
         }
-        _ => Err(status::UNEXPECTED_RESULT),
+        _ => Err(grpc_status::UNEXPECTED_RESULT),
     }
 }
 
@@ -63,10 +63,14 @@ fn time_left(deadline: Instant) -> Duration {
 /// Waits before the next attempt. Returns an error after the deadline.
 pub async fn wait_for_retry(member: &Member, deadline: Instant) -> Result<(), Status> {
     if member.is_stopping() {
-        return Err(status::STOPPED);
+        return Err(grpc_status::STOPPED);
     }
     if Instant::now() >= deadline {
-        return Err(if member.leadership().has_leader() { status::TIMEOUT } else { status::NO_LEADER });
+        return Err(if member.leadership().has_leader() {
+            grpc_status::TIMEOUT
+        } else {
+            grpc_status::NO_LEADER
+        });
     }
     tokio::time::sleep(RETRY_PAUSE).await;
     Ok(())
@@ -105,7 +109,7 @@ pub async fn time_to_live(call: Call, request: pb::LeaseTimeToLiveRequest) -> Re
         };
         let forwarded = tokio::select! {
             forwarded = member.forwarder.ask(ask) => forwarded,
-            () = member.wait_call_moves() => return Err(status::SICK),
+            () = member.wait_call_moves() => return Err(grpc_status::SICK),
         };
         if let Some(Ok(found)) = forwarded {
             break found.unwrap_or_else(|| lease_not_found(&request));
@@ -121,7 +125,7 @@ pub async fn time_to_live(call: Call, request: pb::LeaseTimeToLiveRequest) -> Re
 
     // The leader may have applied keys and permission changes that this member did not know when it checked the lease.
     while let Err(status) = member.linearize().await {
-        if status != status::LEADER_CHANGED || Instant::now() >= deadline {
+        if status != grpc_status::LEADER_CHANGED || Instant::now() >= deadline {
             return Err(status);
         }
     }

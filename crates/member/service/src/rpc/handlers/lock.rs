@@ -1,7 +1,7 @@
 //! The service v3lockpb.Lock. The session with the oldest key under the prefix of the lock holds the lock.
 
 use engine::Field;
-use engine::status::{OrStatus, Status};
+use engine::grpc_status::{OrStatus, Status};
 use proto::etcdserverpb as pb;
 use proto::v3lockpb as lockpb;
 

@@ -7,9 +7,9 @@ use backend::{DefragmentError, SnapshotSource};
 use bytes::{Bytes, BytesMut};
 use engine::Field;
 use engine::copy::{CopyError, PinnedCopy};
-use engine::status::{self, OrStatus, Status};
+use engine::copy_slots::Transfer;
+use engine::grpc_status::{self, OrStatus, Status};
 use engine::thread::background::Cancellation;
-use engine::transfers::Transfer;
 use grpc::message::{Batch, Message};
 use logging as log;
 use prost::Message as _;
@@ -38,7 +38,7 @@ pub async fn alarm(call: Call, request: pb::AlarmRequest) -> Result<pb::AlarmRes
             call.member.fill_header(&mut response.header);
             Ok(response)
         }
-        _ => Err(status::UNEXPECTED_RESULT),
+        _ => Err(grpc_status::UNEXPECTED_RESULT),
     }
 }
 
@@ -51,7 +51,7 @@ pub async fn status(call: Call) -> Result<pb::StatusResponse, Status> {
 
     let mut errors = Vec::new();
     if soft.leader.is_none() {
-        errors.push(status::NO_LEADER.message.into_owned());
+        errors.push(grpc_status::NO_LEADER.message.into_owned());
     }
     errors.extend(member.store().alarms().list(pb::AlarmType::None.into()).iter().map(alarm_text));
     let data_status = member.database().data_status();
@@ -105,7 +105,7 @@ fn alarm_text(alarm: &pb::AlarmMember) -> String {
 pub async fn defragment(call: Call, _: pb::DefragmentRequest) -> Result<pb::DefragmentResponse, Status> {
     call.require_admin().await?;
     // The defragmentation continues if the client leaves, and so does the task that reports it.
-    tokio::spawn(run_defragmentation(call.member)).await.map_err(|_| status::STOPPED)??;
+    tokio::spawn(run_defragmentation(call.member)).await.map_err(|_| grpc_status::STOPPED)??;
     Ok(pb::DefragmentResponse { header: None })
 }
 
@@ -183,7 +183,7 @@ pub async fn hash(call: Call, _: pb::HashRequest) -> Result<pb::HashResponse, St
     let start = Instant::now();
     let background = call.member.background();
     let hashed = background.run_for(Some(call.remote), &background.hashes, move |_| kv.hash()).await;
-    let hash = hashed.ok_or(status::STOPPED)?.or_status()?;
+    let hash = hashed.ok_or(grpc_status::STOPPED)?.or_status()?;
     call.member.stats().metrics.etcd_mvcc_hash_duration_seconds.observe_time(start.elapsed());
     Ok(pb::HashResponse { header: call.member.header(), hash })
 }
@@ -197,7 +197,7 @@ pub async fn hash_kv(call: Call, request: pb::HashKvRequest) -> Result<pb::HashK
     let background = call.member.background();
     let hash = move |_: &Cancellation| kv.hash_kv(request.revision);
     let hashed = background.run_for(Some(call.remote), &background.hashes, hash).await;
-    let found = hashed.ok_or(status::STOPPED)?.or_status()?;
+    let found = hashed.ok_or(grpc_status::STOPPED)?.or_status()?;
     call.member.stats().metrics.etcd_mvcc_hash_rev_duration_seconds.observe_time(start.elapsed());
     let header = call.member.header_at(found.revision);
     Ok(pb::HashKvResponse {
@@ -219,8 +219,10 @@ pub async fn snapshot(call: Call, _: pb::SnapshotRequest, sink: Sink) -> Result<
         member.store().check_session(&caller, |permission| permission.admin()).or_status()
     };
 
-    let transfer =
-        member.snapshots.begin().ok_or_else(|| member.stats().overloaded(engine::limits::SNAPSHOTS))?;
+    let transfer = member
+        .snapshots
+        .begin()
+        .ok_or_else(|| member.stats().overloaded(engine::request_limits::SNAPSHOTS))?;
     member.catch_up_as_leader().await?;
     let copy = member.pin_copy().await?;
     let source = copy.source();
@@ -238,8 +240,8 @@ pub async fn snapshot(call: Call, _: pb::SnapshotRequest, sink: Sink) -> Result<
 
     tokio::select! {
         sent = send_database(member, &copy, &version, &sink, &transfer, check_permission) => sent?,
-        () = transfer.wait_evicted() => return Err(status::SNAPSHOT_TOO_SLOW),
-        () = approaches_quota(member, source, &transfer) => return Err(status::SNAPSHOT_TOO_SLOW),
+        () = transfer.wait_evicted() => return Err(grpc_status::SNAPSHOT_TOO_SLOW),
+        () = approaches_quota(member, source, &transfer) => return Err(grpc_status::SNAPSHOT_TOO_SLOW),
     }
 
     member.stats().metrics.etcd_disk_backend_snapshot_duration_seconds.observe_time(start.elapsed());
@@ -292,11 +294,11 @@ async fn send_database(
             }
             (piece, sum)
         });
-        let (piece, summed) = read.await.ok_or(status::STOPPED)?;
+        let (piece, summed) = read.await.ok_or(grpc_status::STOPPED)?;
         let mut piece = piece.map_err(|error| match error {
-            CopyError::Suspect => status::SNAPSHOT_OF_SUSPECT,
+            CopyError::Suspect => grpc_status::SNAPSHOT_OF_SUSPECT,
             CopyError::Io(error) if error.kind() == std::io::ErrorKind::InvalidData => {
-                status::unreadable(error)
+                grpc_status::unreadable(error)
             }
             error => Status::unknown(error.to_string()),
         })?;
@@ -325,7 +327,9 @@ async fn send_part(
     blob: Bytes,
 ) -> Result<(), Status> {
     let len = blob.len();
-    sink.send(Ok(snapshot_message(version, remaining_bytes, blob))).await.map_err(|_| status::CANCELED)?;
+    sink.send(Ok(snapshot_message(version, remaining_bytes, blob)))
+        .await
+        .map_err(|_| grpc_status::CANCELED)?;
     transfer.record_bytes(len);
     Ok(())
 }
@@ -354,11 +358,11 @@ pub async fn move_leader(
     call.require_admin().await?;
     let member = &call.member;
     if !member.leadership().is_leader() {
-        return Err(status::NOT_LEADER);
+        return Err(grpc_status::NOT_LEADER);
     }
     let is_voter = member.store().members().list.get(&request.target_id).is_some_and(|m| !m.is_learner);
     if !is_voter {
-        return Err(status::BAD_TRANSFEREE);
+        return Err(grpc_status::BAD_TRANSFEREE);
     }
     member.transfer_leadership(request.target_id).await?;
     Ok(pb::MoveLeaderResponse { header: None })
@@ -369,11 +373,11 @@ pub async fn downgrade(call: Call, request: pb::DowngradeRequest) -> Result<pb::
     call.require_admin().await?;
     let member = &call.member;
     let action = DowngradeAction::try_from(request.action)
-        .map_err(|_| Status::from_static(status::Code::Unknown, "etcdserver: unknown method"))?;
+        .map_err(|_| Status::from_static(grpc_status::Code::Unknown, "etcdserver: unknown method"))?;
 
     member.linearize().await?;
     let members = member.store().members();
-    let cluster = members.cluster_version.ok_or(status::CLUSTER_VERSION_UNAVAILABLE)?;
+    let cluster = members.cluster_version.ok_or(grpc_status::CLUSTER_VERSION_UNAVAILABLE)?;
 
     if action == DowngradeAction::Cancel {
         let cancel = mpb::DowngradeInfoSetRequest { enabled: false, ver: String::new() };
@@ -381,12 +385,12 @@ pub async fn downgrade(call: Call, request: pb::DowngradeRequest) -> Result<pb::
             log::warning!("failed to cancel downgrade", "error" = status.message.as_ref());
         }
     } else {
-        let target = Version::parse(&request.version).ok_or(status::WRONG_DOWNGRADE_FORMAT)?;
+        let target = Version::parse(&request.version).ok_or(grpc_status::WRONG_DOWNGRADE_FORMAT)?;
         if Some(target.minor) != cluster.minor.checked_sub(1) || target.major != cluster.major {
-            return Err(status::INVALID_DOWNGRADE_TARGET);
+            return Err(grpc_status::INVALID_DOWNGRADE_TARGET);
         }
         if members.downgrade.enabled {
-            return Err(status::DOWNGRADE_IN_PROCESS);
+            return Err(grpc_status::DOWNGRADE_IN_PROCESS);
         }
         if action == DowngradeAction::Enable {
             let enable = mpb::DowngradeInfoSetRequest { enabled: true, ver: target.to_string() };
@@ -399,7 +403,7 @@ pub async fn downgrade(call: Call, request: pb::DowngradeRequest) -> Result<pb::
 
 async fn propose_downgrade(member: &Member, info: &mpb::DowngradeInfoSetRequest) -> Result<(), Status> {
     if !info.enabled && !member.store().members().downgrade.enabled {
-        return Err(status::NO_INFLIGHT_DOWNGRADE);
+        return Err(grpc_status::NO_INFLIGHT_DOWNGRADE);
     }
     member.propose(&Default::default(), Field::DowngradeInfoSet, info).await.map(|_| ())
 }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use engine::status::{self, Code, OrStatus, Status};
+use engine::grpc_status::{self, Code, OrStatus, Status};
 use engine::thread::watch::WatchStream;
 use engine::{AuthInfo, Field};
 use mvcc::KvReader;
@@ -33,7 +33,7 @@ const CLEAN_UP_RETRY_PAUSE: Duration = Duration::from_millis(100);
 fn from_client(status: Status, waits: bool) -> Status {
     match status.code {
         Code::Canceled | Code::DeadlineExceeded => status,
-        _ if status.referral.is_some() || (waits && status == status::STOPPED) => status,
+        _ if status.referral.is_some() || (waits && status == grpc_status::STOPPED) => status,
         _ => Status { code: Code::Unknown, ..status },
     }
 }
@@ -54,7 +54,7 @@ where
             let response = work.await.map_err(|status| from_client(status, waits))?;
             // The call may have waited for hours.
             if member.database().is_wrong() {
-                Err(Status::unknown(status::WRONG_DATA.message))
+                Err(Status::unknown(grpc_status::WRONG_DATA.message))
             } else {
                 Ok(response)
             }
@@ -133,15 +133,15 @@ impl LocalClient {
 
     pub async fn next(&self, stream: &mut WatchStream) -> Result<Vec<WatchOutput>, Status> {
         tokio::select! {
-            outputs = stream.next() => outputs.ok_or(status::STOPPED),
-            () = self.call.member.wait_stopping() => Err(status::STOPPED),
+            outputs = stream.next() => outputs.ok_or(grpc_status::STOPPED),
+            () = self.call.member.wait_stopping() => Err(grpc_status::STOPPED),
         }
     }
 }
 
 /// Returns whether a request was only rejected because users or roles have changed since `auth_info` was determined.
 fn is_outdated<T>(member: &Member, auth_info: &AuthInfo, result: &Result<T, Status>) -> bool {
-    matches!(result, Err(status) if *status == status::AUTH_OLD_REVISION)
+    matches!(result, Err(status) if *status == grpc_status::AUTH_OLD_REVISION)
         && member.store().auth().revision > auth_info.revision
 }
 
@@ -165,7 +165,7 @@ impl ClaimClient for LocalClient {
         loop {
             let auth_info = member.own_identity();
             let result = member.propose(&auth_info, Field::Txn, &request).await;
-            if matches!(&result, Err(status) if *status == status::TOO_MANY_REQUESTS) {
+            if matches!(&result, Err(status) if *status == grpc_status::TOO_MANY_REQUESTS) {
                 // A claim that stays would block its lock for as long as its lease lives.
                 tokio::time::sleep(CLEAN_UP_RETRY_PAUSE).await;
             } else if !is_outdated(member, &auth_info, &result) {
@@ -182,7 +182,7 @@ impl ClaimClient for LocalClient {
         let member = &self.call.member;
         // Keep waiting after a change of the leader.
         while let Err(error) = member.linearize().await {
-            if error != status::LEADER_CHANGED {
+            if error != grpc_status::LEADER_CHANGED {
                 return Err(error);
             }
         }

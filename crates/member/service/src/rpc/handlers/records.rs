@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use engine::status::{self, IntoStatus, Status};
+use engine::grpc_status::{self, IntoStatus, Status};
 use grpc::message::{LazyRecords, Records};
 use grpc::refusals::Refusals;
 use mvcc::LazyRange;
@@ -44,8 +44,8 @@ impl LazyRecords for StoredRecords {
 fn read_error(error: &mvcc::Error, refusals: &Refusals) -> Status {
     match error {
         mvcc::Error::Compacted => {
-            refusals.add(engine::limits::SLOW_READER, None);
-            status::COMPACTED_WHILE_SENT
+            refusals.add(engine::request_limits::SLOW_READER, None);
+            grpc_status::COMPACTED_WHILE_SENT
         }
         error => {
             logging::error!(

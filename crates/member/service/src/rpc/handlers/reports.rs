@@ -1,7 +1,7 @@
 //! The reports for `etcdctl top`, `clients` and `status`: fields of the request and the response of Status that Go etcd ignores.
 
 use bytes::Bytes;
-use engine::status::{STOPPED, Status};
+use engine::grpc_status::{STOPPED, Status};
 use grpc::message::{Message, Reply as _};
 use proto::etcdserverpb as pb;
 

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use engine::AuthInfo;
-use engine::status::{self, OrStatus, Status};
+use engine::grpc_status::{self, OrStatus, Status};
 use engine::thread::watch::{Responses, WatchSender};
 use grpc::frame::Messages;
 use grpc::message::{Batch, Message};
@@ -65,7 +65,7 @@ pub fn watch(call: Call, messages: Messages) -> impl FnMut(&mut Context<'_>) -> 
         let may_send = sent_in_a_row < SENT_IN_A_ROW_MAX;
         if may_send && let Poll::Ready(responses) = stream.poll_next(cx) {
             let Some(Responses { outputs, memory, .. }) = responses else {
-                return Poll::Ready(Some(Err(status::STOPPED)));
+                return Poll::Ready(Some(Err(grpc_status::STOPPED)));
             };
             sent_in_a_row += 1;
 
@@ -87,7 +87,7 @@ pub fn watch(call: Call, messages: Messages) -> impl FnMut(&mut Context<'_>) -> 
                 && outputs.iter().any(is_progress)
                 && *must_move.borrow()
             {
-                end = Some(status::SICK);
+                end = Some(grpc_status::SICK);
             }
 
             let message = encode_outputs(&member, &meter, outputs, limit_bytes).holding(memory);
@@ -143,7 +143,7 @@ async fn read_requests(
         let bytes = match messages.next().await {
             Ok(Some(bytes)) => bytes,
             Ok(None) => return std::future::pending().await,
-            Err(status) if status == status::CANCELED => return Err(status::WATCH_CANCELED),
+            Err(status) if status == grpc_status::CANCELED => return Err(grpc_status::WATCH_CANCELED),
             Err(status) => return Err(status),
         };
 
@@ -242,7 +242,7 @@ fn encode_outputs(member: &Member, meter: &Meter, outputs: Vec<WatchOutput>, lim
             }
             Kind::Progress | Kind::Compacted { .. } => batches += responses,
             Kind::TooLong => {
-                meter.report(engine::limits::RESPONSE_SIZE);
+                meter.report(engine::request_limits::RESPONSE_SIZE);
                 output.revision = member.store().kv().current_revision();
             }
             Kind::Created | Kind::Refused(_) | Kind::Canceled | Kind::Revoked(_) => controls += responses,

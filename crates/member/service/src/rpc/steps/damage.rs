@@ -4,7 +4,7 @@
 //! depend on a damaged record stops the member.
 
 use engine::AuthInfo;
-use engine::status::{self, IntoStatus, OrStatus, Status};
+use engine::grpc_status::{self, IntoStatus, OrStatus, Status};
 use mvcc::{MaybeLazyRange, RangeQuery};
 use proto::etcdserverpb as pb;
 use store::permission::PermissionCheck;
@@ -115,9 +115,9 @@ impl Call {
             self.long_read(move |_| queries.iter().find_map(|query| kv.damaged_value_in(query))).await;
         match (found, self.auth_info().await) {
             (Ok(Some(value)), Ok(auth_info)) if self.may_read(&auth_info, &value.key) => {
-                status::damaged_value(damage, &value)
+                grpc_status::damaged_value(damage, &value)
             }
-            _ => status::unreadable(damage),
+            _ => grpc_status::unreadable(damage),
         }
     }
 }

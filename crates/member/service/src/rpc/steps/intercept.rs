@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine::AuthInfo;
+use engine::grpc_status::{self, OrStatus, Status};
 use engine::metrics::Counter;
 use engine::stats::MethodStats;
-use engine::status::{self, OrStatus, Status};
 use http::HeaderMap;
 use proto::methods::Method;
 use store::permission::PermissionCheck;
@@ -156,9 +156,9 @@ pub fn token_in(headers: &HeaderMap) -> Option<&str> {
 fn metadata<'a>(headers: &'a HeaderMap, key: &str) -> Result<Option<&'a str>, Status> {
     match headers.get(key) {
         None => Ok(None),
-        Some(value) => {
-            std::str::from_utf8(value.as_bytes()).map(Some).map_err(|_| status::INVALID_CLIENT_API_VERSION)
-        }
+        Some(value) => std::str::from_utf8(value.as_bytes())
+            .map(Some)
+            .map_err(|_| grpc_status::INVALID_CLIENT_API_VERSION),
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use engine::AuthInfo;
-use engine::status::{self, Status};
+use engine::grpc_status::{self, Status};
 use futures_util::future::{BoxFuture, FutureExt as _, Shared};
 use store::Session;
 use store::auth::NEVER_OLD;
@@ -42,7 +42,9 @@ impl Call {
         } else {
             match self.auth_info().await {
                 Ok(_) => {}
-                Err(status) if status == status::INVALID_AUTH_TOKEN => login.has_expired.store(true, Relaxed),
+                Err(status) if status == grpc_status::INVALID_AUTH_TOKEN => {
+                    login.has_expired.store(true, Relaxed)
+                }
                 Err(status) => return Err(status),
             }
         }

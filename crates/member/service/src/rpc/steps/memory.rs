@@ -1,8 +1,8 @@
 //! Estimates the memory of a response from the index, and reserves it before the response is built.
 
 use engine::AuthInfo;
+use engine::grpc_status::{self, OrStatus, Status};
 use engine::resources::Budgets;
-use engine::status::{self, OrStatus, Status};
 use grpc::memory::{Reservation, Stage};
 use mvcc::{KvReader, RangeQuery};
 use proto::etcdserverpb as pb;
@@ -120,7 +120,7 @@ impl Call {
         };
         let limit = Budgets::new(self.member.config()).txn_response;
         if writes.into_iter().zip([success, failure]).any(|(writes, bytes)| writes && bytes > limit) {
-            return Err(status::RESPONSE_WOULD_BE_TOO_LONG);
+            return Err(grpc_status::RESPONSE_WOULD_BE_TOO_LONG);
         }
         Ok(self.reserve(success.max(failure).min(limit)).await)
     }

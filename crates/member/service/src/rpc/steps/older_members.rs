@@ -4,7 +4,7 @@
 //! those before 3.5.36 check no permissions during NOSPACE.
 
 use engine::AuthInfo;
-use engine::status::{self, OrStatus, Status};
+use engine::grpc_status::{self, OrStatus, Status};
 use proto::etcdserverpb as pb;
 use store::ApplyError;
 use store::permission::PermissionCheck;
@@ -38,7 +38,7 @@ impl Call {
         }
         // The alarm may have been cleared.
         Box::pin(self.member.linearize()).await?;
-        if is_full() { Err(status::NO_SPACE) } else { Ok(()) }
+        if is_full() { Err(grpc_status::NO_SPACE) } else { Ok(()) }
     }
 
     /// Refuses a txn that would read a compacted or future revision.

@@ -1,7 +1,7 @@
 //! Names the request of a slow call in the log. A fast call only pays for reading the clock.
 
+use engine::grpc_status::Status;
 use engine::stats::Summary;
-use engine::status::Status;
 
 use crate::rpc::Call;
 

@@ -1,7 +1,7 @@
 //! Refuses the writes for which the quota or the volumes have no space.
 
 use engine::AuthInfo;
-use engine::status::{self, OrStatus, Status};
+use engine::grpc_status::{self, OrStatus, Status};
 use mvcc::RangeQuery;
 use proto::etcdserverpb as pb;
 
@@ -27,13 +27,13 @@ pub(in crate::rpc) async fn check_quota(
         return Ok(());
     }
     Box::pin(member.raise_nospace()).await;
-    Err(status::NO_SPACE)
+    Err(grpc_status::NO_SPACE)
 }
 
 /// Checks that the result of [`Call::tombstone_bytes`] fits into the volumes.
 pub(in crate::rpc) fn check_tombstones(member: &Member, bytes: u64) -> Result<(), Status> {
     let is_too_large = bytes > 0 && member.store().tombstone_bytes_max().is_some_and(|max| bytes > max);
-    if is_too_large { Err(status::DELETE_TOO_LARGE) } else { Ok(()) }
+    if is_too_large { Err(grpc_status::DELETE_TOO_LARGE) } else { Ok(()) }
 }
 
 impl Call {

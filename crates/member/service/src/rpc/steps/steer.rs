@@ -4,7 +4,7 @@ use std::any::Any;
 use std::future::ready;
 use std::time::Duration;
 
-use engine::status::{self, Code, Status};
+use engine::grpc_status::{self, Code, Status};
 use engine::thread::watch::WatchSender;
 use futures_util::future::{BoxFuture, FutureExt as _};
 use grpc::response_body::StreamResponse;
@@ -22,7 +22,7 @@ use super::intercept::Unmet;
 use crate::member::Member;
 use crate::rpc::{Call, Client, Remote, path_of};
 
-/// Like [`status::SICK`], if no other member is known to serve.
+/// Like [`grpc_status::SICK`], if no other member is known to serve.
 const CUT_OFF: Status = Status::referring(Referral::Reconnect, refusal::CUT_OFF);
 /// Like [`CUT_OFF`], for streams, during a start, and after [`BALANCER_TIME`].
 const STILL_CUT_OFF: Status = Status::referring(Referral::KeepConnection, refusal::STILL_CUT_OFF);
@@ -62,7 +62,7 @@ fn action(member: &Member, library: Library, asked: Asked) -> Action {
 fn referral(member: &Member, sickness: Sickness, library: Library, asked: Asked) -> Status {
     let fault_time = election_timeout(member) * node::LASTING_TIMEOUTS + member.leadership().sickness_age();
     match connection(sickness, library, asked, fault_time < BALANCER_TIME) {
-        Connection::Leave => status::SICK,
+        Connection::Leave => grpc_status::SICK,
         Connection::Reopen => CUT_OFF,
         Connection::Keep => STILL_CUT_OFF,
     }
@@ -110,7 +110,7 @@ fn refuse(call: &Call, sickness: Sickness, request: &[u8]) -> Option<BoxFuture<'
     let time = (time_left / 3).max(election_timeout(&member) / 2);
     let part = async move {
         let recovered = member.wait_sends_clients_away(false);
-        tokio::time::timeout(time, recovered).await.map_err(|_| status::SICK)
+        tokio::time::timeout(time, recovered).await.map_err(|_| grpc_status::SICK)
     };
     (action == Action::MoveInParts).then(|| part.boxed())
 }
@@ -154,7 +154,7 @@ pub async fn wait_started(
         Action::MoveInParts => {
             ((time_left.unwrap_or(member.request_timeout()) / 3).max(election_timeout(member)), STILL_CUT_OFF)
         }
-        _ => (time_left.unwrap_or(Duration::MAX), status::DEADLINE),
+        _ => (time_left.unwrap_or(Duration::MAX), grpc_status::DEADLINE),
     };
     tokio::time::timeout(time, member.leadership().wait_started()).await.map_err(|_| status)
 }
@@ -178,7 +178,7 @@ pub fn not_admitted(
     };
 
     let action = match unmet {
-        Unmet::Voter => return Err(status::NOT_FOR_LEARNER),
+        Unmet::Voter => return Err(grpc_status::NOT_FOR_LEARNER),
         Unmet::RightData => decide(Sickness::alone(Ailment::WrongData), library, asked),
         Unmet::Leader => action(member, library, asked),
     };
@@ -186,20 +186,20 @@ pub fn not_admitted(
     match (action, asked) {
         (Action::Admit, _) => Ok(()),
         (Action::Refuse, _) if member.store().alarms().is_active(pb::AlarmType::Corrupt) => {
-            Err(status::CORRUPT)
+            Err(grpc_status::CORRUPT)
         }
-        (Action::Refuse, _) => Err(status::WRONG_DATA),
+        (Action::Refuse, _) => Err(grpc_status::WRONG_DATA),
         (Action::Move, Asked::Leaderless)
             if may_have_other_endpoint(member, head, (library, client.remote), deadline, &[]) =>
         {
-            Err(status::SICK)
+            Err(grpc_status::SICK)
         }
         (Action::Move, Asked::LeaderlessStream { .. })
             if member.repetitions.refuses((client.remote, &head.path), None, 1) =>
         {
             Err(STILL_CUT_OFF)
         }
-        _ => Err(status::NO_LEADER),
+        _ => Err(grpc_status::NO_LEADER),
     }
 }
 
@@ -429,7 +429,11 @@ fn move_renewal(call: &Call, renewal: Renewal, asked: Asked) -> Option<Status> {
     }
 
     if renewal.first_arrival.elapsed() >= member.request_timeout() {
-        return Some(if member.leadership().has_leader() { status::TIMEOUT } else { status::NO_LEADER });
+        return Some(if member.leadership().has_leader() {
+            grpc_status::TIMEOUT
+        } else {
+            grpc_status::NO_LEADER
+        });
     }
     member.repetitions.remember(renewal.hash, renewal.first_arrival);
     Some(referral(member, sickness, library, asked))
@@ -443,8 +447,8 @@ pub fn eviction(call: &Call) -> oneshot::Receiver<Status> {
     tokio::spawn(async move {
         let status = tokio::select! {
             () = sender.closed() => return,
-            () = member.wait_wrong() => status::WRONG_DATA,
-            () = member.wait_stopping() => status::STOPPED,
+            () = member.wait_wrong() => grpc_status::WRONG_DATA,
+            () = member.wait_stopping() => grpc_status::STOPPED,
         };
         let _ = sender.send(status);
     });

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use engine::status::Status;
+use engine::grpc_status::Status;
 use engine::{AuthInfo, Field};
 use futures_util::future::BoxFuture;
 use store::Response;

@@ -122,7 +122,7 @@ fn signed_tokens_are_verified_with_every_method() {
             for verifier in [&both, &private, &public] {
                 assert_eq!(verifier.verify(&issue_token(&private), at(1)), Ok(alice()), "{method}");
             }
-            assert_eq!(public.sign("alice", 7, at(0)), Err(status::VERIFY_ONLY), "{method}");
+            assert_eq!(public.sign("alice", 7, at(0)), Err(grpc_status::VERIFY_ONLY), "{method}");
         }
     }
     for method in ["HS256", "HS384", "HS512"] {

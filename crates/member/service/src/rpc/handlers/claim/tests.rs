@@ -204,7 +204,7 @@ impl ClaimClient for Model {
                 late.stop_at(WaitingFor::Infallible).await;
                 let _ = late.apply(txn);
             });
-            return Err(status::TIMEOUT);
+            return Err(grpc_status::TIMEOUT);
         }
         match self.apply(txn)? {
             Response::Txn(response) => Ok(response),
@@ -223,7 +223,7 @@ impl ClaimClient for Model {
     ) -> Result<T, Status> {
         self.stop_at(WaitingFor::Turn).await;
         if self.state.lock().no_leader {
-            return Err(status::TIMEOUT);
+            return Err(grpc_status::TIMEOUT);
         }
         let kv = self.store.lock().0.reader().kv().clone();
         read(&kv)

@@ -7,7 +7,7 @@ use node::Input;
 use raft::MemberId;
 
 use super::Engine;
-use crate::status::{self, Status};
+use crate::grpc_status::{self, Status};
 
 /// Time between a leadership transfer and the stop of the former leader, in ticks. During this time it forwards
 /// proposals to the new leader.
@@ -33,8 +33,8 @@ impl Engine {
         tokio::select! {
             biased;
             _ = moved => {}
-            () = self.wait_declined() => return Err(status::TRANSFER_DECLINED),
-            () = tokio::time::sleep(self.request_timeout) => return Err(status::TIMEOUT_TRANSFER),
+            () = self.wait_declined() => return Err(grpc_status::TRANSFER_DECLINED),
+            () = tokio::time::sleep(self.request_timeout) => return Err(grpc_status::TIMEOUT_TRANSFER),
         }
 
         self.log_transfer(former.0, to, start);
@@ -132,10 +132,10 @@ impl Engine {
             // After a refusal, the node asks the next voter within a tick.
             let has_peer = node.conf_state.voters.iter().any(|id| self.peers.active_since(*id).is_some());
             if !has_peer || offered_at.elapsed() > tick + SUCCESSOR_CHECK {
-                return Err(status::UNHEALTHY);
+                return Err(grpc_status::UNHEALTHY);
             }
             tokio::time::sleep(SUCCESSOR_CHECK).await;
         }
-        Err(status::TIMEOUT_TRANSFER)
+        Err(grpc_status::TIMEOUT_TRANSFER)
     }
 }

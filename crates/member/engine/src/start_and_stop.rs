@@ -11,17 +11,17 @@ use logging as log;
 use settings::Metrics;
 use tokio::sync::{Notify, watch};
 
-use crate::end::{End, Failure};
+use crate::end_reason::{End, Failure};
 use crate::feature::Feature;
 use crate::handle::{Engine, Hooks, Parts, ReadRounds, Threads, assemble};
 use crate::host::Host;
 use crate::lifecycle_log::{self, StartTimes};
 use crate::listeners::{self, BoundListener, Listeners};
-use crate::opened::{LaunchError, Opened};
+use crate::opened_member::{LaunchError, Opened};
 use crate::resources;
 use crate::standby::Standby;
 use crate::stats::Stats;
-use crate::stats::cause::Cause;
+use crate::stats::fault_cause::Cause;
 use crate::{task, waiters};
 
 /// Time within which the other members connect to a member that has started.
