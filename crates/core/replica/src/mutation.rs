@@ -131,7 +131,7 @@ pub enum Mutation {
     /// A leader sends snapshots although its database is damaged or disputed.
     SuspectSendsSnapshot,
     /// An unconfirmed copy counts as an independent voter against another member.
-    CopyCountedAsWitness,
+    CopyCountedAsIndependent,
     /// A restart forgets that the database is damaged or disputed.
     VerdictNotSaved,
     /// Damage that a member meets ends it like an error of the disk.
@@ -234,7 +234,7 @@ impl Mutation {
         Mutation::RepairNotRecorded,
         Mutation::RepairForgetsVote,
         Mutation::SuspectSendsSnapshot,
-        Mutation::CopyCountedAsWitness,
+        Mutation::CopyCountedAsIndependent,
         Mutation::VerdictNotSaved,
         Mutation::DamageTakenForDiskError,
         Mutation::FailedRepairEndsMember,

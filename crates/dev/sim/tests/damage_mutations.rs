@@ -17,7 +17,7 @@ fn assert_detected(mutations: &[Mutation], cluster: fn(Cluster) -> Cluster) {
 #[test]
 fn spreading_of_damage_is_detected() {
     assert_detected(
-        &[VerdictWithoutQuorum, SuspectSendsSnapshot, CopyCountedAsWitness, VerdictNotSaved],
+        &[VerdictWithoutQuorum, SuspectSendsSnapshot, CopyCountedAsIndependent, VerdictNotSaved],
         Cluster::with_damage,
     );
     assert_detected(&[BaseNotCompared], |cluster| cluster.with_damage().with_backup());

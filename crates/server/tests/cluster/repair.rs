@@ -329,7 +329,7 @@ fn copy_of_unnoticed_damage_causes_a_dispute_that_the_operator_settles() {
     cluster.restart(1);
     (0..3).for_each(|at| wait_state(&cluster, at, "disputed"));
 
-    // Neither a restart nor the absence of the opponent ends the dispute.
+    // Neither a restart nor the absence of the other side ends the dispute.
     cluster.stop(1);
     cluster.kill(0);
     cluster.restart(0);

@@ -73,7 +73,7 @@ impl Database {
                 is_forced: has(FORCED),
                 rewound_s: highest(REWOUND),
             },
-            opponents: numbers(&names, DISPUTE).map(|[id, generation]| (id, generation)).collect(),
+            disputed_with: numbers(&names, DISPUTE).map(|[id, generation]| (id, generation)).collect(),
             is_copy: has(COPY),
             first_request: highest(HISTORY),
             generation: highest(GENERATION).unwrap_or(0),
@@ -134,7 +134,7 @@ fn names_of(data_status: &DataStatus) -> Vec<String> {
         Vec::from_iter(plain.iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name.to_string()));
 
     names.extend(
-        data_status.opponents.iter().map(|(id, generation)| format!("{DISPUTE}{id:x}.{generation:x}")),
+        data_status.disputed_with.iter().map(|(id, generation)| format!("{DISPUTE}{id:x}.{generation:x}")),
     );
     names.extend((data_status.generation > 0).then(|| format!("{GENERATION}{:x}", data_status.generation)));
     names.extend(data_status.first_request.map(|first_request| format!("{HISTORY}{first_request:x}")));

@@ -114,7 +114,8 @@ pub struct DataStatus {
     #[serde(skip)]
     pub log_status: LogStatus,
     /// The members that have other data, while it is not known who is right, each with the generation of that data.
-    pub opponents: BTreeMap<u64, u64>,
+    #[serde(rename = "opponents")]
+    pub disputed_with: BTreeMap<u64, u64>,
     /// Whether the database came from another member, and has not been confirmed independently since.
     pub is_copy: bool,
     /// Hash of the first request in the log. It tells apart clusters that were started with the same ids.
@@ -167,7 +168,7 @@ impl DataStatus {
 
     /// Returns whether the member differs from another, and either may be right.
     pub fn is_disputed(&self) -> bool {
-        !self.is_damaged() && !self.opponents.is_empty()
+        !self.is_damaged() && !self.disputed_with.is_empty()
     }
 
     /// Compares the history of this member with that of one that has this [`DataStatus::first_request`].
@@ -180,7 +181,7 @@ impl DataStatus {
     /// A disputed copy overwrites data that could show who is right, so only an outage justifies it. The other party of
     /// a dispute never gets one, because its data may be the last that is right.
     pub fn sends_snapshot(&self, receiver: u64, is_needed: bool) -> bool {
-        !self.is_suspect() || (self.is_disputed() && is_needed && !self.opponents.contains_key(&receiver))
+        !self.is_suspect() || (self.is_disputed() && is_needed && !self.disputed_with.contains_key(&receiver))
     }
 
     /// Returns why a snapshot of `sender` must not replace the database, which may be the last good copy. A member on the
@@ -298,7 +299,7 @@ impl Database {
     /// Ends the dispute with a member that asks for a copy, and so admits that it is damaged. It may be unable to start
     /// and say so in a comparison.
     pub fn end_dispute(&self, member: u64) -> io::Result<()> {
-        self.update_status(|data_status| _ = data_status.opponents.remove(&member))
+        self.update_status(|data_status| _ = data_status.disputed_with.remove(&member))
     }
 
     /// Records the result of a comparison that began with the data status `before`, unless that is outdated.
@@ -352,7 +353,7 @@ impl Database {
 
         if self.mutation.is(Mutation::VerdictNotSaved) {
             data_status =
-                DataStatus { condition: Condition::Sound, opponents: BTreeMap::new(), ..data_status };
+                DataStatus { condition: Condition::Sound, disputed_with: BTreeMap::new(), ..data_status };
         }
         let result = self.write_markers(&files, &data_status);
         let is_unchanged = was_marked == data_status.is_damaged();
@@ -372,8 +373,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn disputed_member_sends_a_snapshot_only_to_a_needed_voter_that_is_no_opponent() {
-        let disputed = DataStatus { opponents: [(2, 0)].into(), ..DataStatus::default() };
+    fn disputed_member_sends_a_snapshot_only_to_a_needed_voter_outside_of_the_dispute() {
+        let disputed = DataStatus { disputed_with: [(2, 0)].into(), ..DataStatus::default() };
         assert!(disputed.sends_snapshot(3, true));
         assert!(!disputed.sends_snapshot(3, false));
         assert!(!disputed.sends_snapshot(2, true));

@@ -135,7 +135,7 @@ impl Roster {
     fn disputed_by(&self, data_status: &DataStatus) -> impl Iterator<Item = u64> {
         let is_kept = |id, generation| self.statuses.get(id).is_none_or(|now| now.generation <= generation);
         data_status
-            .opponents
+            .disputed_with
             .iter()
             .filter(move |(id, generation)| is_kept(*id, **generation))
             .map(|(id, _)| *id)
@@ -144,15 +144,19 @@ impl Roster {
     /// Returns the [`DataStatus::same_side`] of `member`, which has the status `own`.
     fn same_side_as(&self, member: u64, own: &DataStatus) -> BTreeSet<u64> {
         let is_on_same_side = |id: u64, other: &DataStatus| {
-            let has_same_disputes = own.opponents.iter().all(|(id, at)| other.opponents.get(id) == Some(at));
-            id != member && other.is_disputed() && has_same_disputes && !other.opponents.contains_key(&member)
+            let has_same_disputes =
+                own.disputed_with.iter().all(|(id, at)| other.disputed_with.get(id) == Some(at));
+            id != member
+                && other.is_disputed()
+                && has_same_disputes
+                && !other.disputed_with.contains_key(&member)
         };
         self.statuses.iter().filter(|(id, other)| is_on_same_side(**id, other)).map(|(id, _)| *id).collect()
     }
 
     /// Returns the newest known generation of the database of `member`.
     fn generation_of(&self, member: u64) -> u64 {
-        let recorded = self.statuses.values().filter_map(|other| other.opponents.get(&member).copied());
+        let recorded = self.statuses.values().filter_map(|other| other.disputed_with.get(&member).copied());
         recorded.chain(self.statuses.get(&member).map(|own| own.generation)).max().unwrap_or(0)
     }
 
@@ -306,7 +310,7 @@ impl Comparison {
 
         // A copy only repeats its source, and a member that began empty cannot outvote one that has the old data.
         let is_independent = |voter: &DataStatus| {
-            (!voter.is_copy || self.mutation.is(Mutation::CopyCountedAsWitness))
+            (!voter.is_copy || self.mutation.is(Mutation::CopyCountedAsIndependent))
                 && dissenters.iter().all(|id| can_accuse(voter, &self.data_status(*id)))
         };
         let independent = voters.iter().filter(|id| is_independent(&self.data_status(**id))).count();
@@ -350,7 +354,7 @@ impl Comparison {
     /// Returns the data status of `member` that follows from its verdict.
     pub fn status_after(&self, member: u64) -> DataStatus {
         let mut own = DataStatus {
-            opponents: BTreeMap::new(),
+            disputed_with: BTreeMap::new(),
             is_outvoted: false,
             same_side: BTreeSet::new(),
             ..self.data_status(member)
@@ -373,7 +377,8 @@ impl Comparison {
             Verdict::Damaged(_) if is_readable => own.condition = Condition::Wrong,
             Verdict::Damaged(_) => own.set_unreadable(),
             Verdict::Split(differing) => {
-                own.opponents = differing.into_iter().map(|id| (id, self.roster.generation_of(id))).collect();
+                own.disputed_with =
+                    differing.into_iter().map(|id| (id, self.roster.generation_of(id))).collect();
                 own.is_outvoted = self.is_outvoted(member, &own);
                 own.same_side = self.roster.same_side_as(member, &own);
             }
@@ -391,8 +396,8 @@ impl Comparison {
             |id, other: &DataStatus| side.contains(&id) && !other.is_copy && can_accuse(other, own);
         let has_third = side
             .iter()
-            .any(|id| !own.opponents.contains_key(id) && is_independent(*id, &self.data_status(*id)));
-        let has_all_disputed = own.opponents.keys().all(|id| side.contains(id));
+            .any(|id| !own.disputed_with.contains_key(id) && is_independent(*id, &self.data_status(*id)));
+        let has_all_disputed = own.disputed_with.keys().all(|id| side.contains(id));
         // A member that differs sends snapshots until it knows of its damage.
         let is_unanimous = side == self.members_with(|_| true);
         !self.has_digest(member)
@@ -496,8 +501,8 @@ mod tests {
     }
 
     #[test]
-    fn dispute_ends_when_the_opponent_is_damaged_or_removed_but_not_when_it_is_absent() {
-        let own = || member(1, 0, |own| own.opponents = [(2, 0)].into());
+    fn dispute_ends_when_the_other_side_is_damaged_or_removed_but_not_when_it_is_absent() {
+        let own = || member(1, 0, |own| own.disputed_with = [(2, 0)].into());
         let absent = compare([own(), member(3, 0, |own| own.is_copy = true)]);
         assert!([1, 3].iter().all(|id| absent.status_after(*id).is_disputed()));
         assert!(
@@ -505,39 +510,43 @@ mod tests {
                 .status_after(1)
                 .is_suspect()
         );
-        assert!(!compare([member(1, 0, |own| own.opponents = [(4, 0)].into())]).status_after(1).is_suspect());
+        assert!(
+            !compare([member(1, 0, |own| own.disputed_with = [(4, 0)].into())]).status_after(1).is_suspect()
+        );
     }
 
     #[test]
     fn dispute_with_a_lagging_member_includes_it_until_it_replaces_its_database() {
         for (generation, is_disputed) in [(0, true), (1, false)] {
             let lagging = (2, DataStatus { generation, ..DataStatus::default() }, Digest::default());
-            let copy = |id| member(id, 0, |own| (own.opponents, own.is_copy) = ([(2, 0)].into(), true));
+            let copy = |id| member(id, 0, |own| (own.disputed_with, own.is_copy) = ([(2, 0)].into(), true));
             let comparison = compare([copy(1), lagging, copy(3)]);
             assert_eq!([1, 2, 3].map(|id| comparison.status_after(id).is_disputed()), [is_disputed; 3]);
         }
     }
 
     #[test]
-    fn lagging_member_accepts_a_snapshot_of_one_that_has_the_same_lost_opponent() {
-        let accepts = |opponents: &[(u64, u64)]| {
-            let own = DataStatus { opponents: [(3, 0)].into(), ..DataStatus::default() };
-            let other =
-                DataStatus { opponents: opponents.iter().copied().collect(), ..DataStatus::default() };
+    fn lagging_member_accepts_a_snapshot_of_one_that_has_the_same_lost_other_side() {
+        let accepts = |disputed_with: &[(u64, u64)]| {
+            let own = DataStatus { disputed_with: [(3, 0)].into(), ..DataStatus::default() };
+            let other = DataStatus {
+                disputed_with: disputed_with.iter().copied().collect(),
+                ..DataStatus::default()
+            };
             let after = compare([(1, own, Digest::default()), (2, other, Digest::default())]).status_after(1);
             [2, 3].map(|sender| after.admit_snapshot(sender).is_ok())
         };
         assert_eq!(accepts(&[(3, 0)]), [true, false]);
-        assert_eq!(accepts(&[]), [false, false], "it may have a copy of the opponent's data");
+        assert_eq!(accepts(&[]), [false, false], "it may have a copy of the data of the other side");
         assert_eq!(accepts(&[(1, 0), (3, 0)]), [false, false]);
     }
 
     #[test]
     fn lagging_member_in_a_dispute_accepts_a_snapshot_only_if_it_has_seen_the_others_agree() {
         let lagging = |(id, data_status, _)| (id, data_status, Digest::default());
-        let accepts = |opponent, third, learner| {
-            let own = lagging(member(1, 0, |own| own.opponents = [(2, 0)].into()));
-            compare([own, opponent, third, learner]).status_after(1).admit_snapshot(2).is_ok()
+        let accepts = |other_side, third, learner| {
+            let own = lagging(member(1, 0, |own| own.disputed_with = [(2, 0)].into()));
+            compare([own, other_side, third, learner]).status_after(1).admit_snapshot(2).is_ok()
         };
         let (plain, copy) =
             (|id, keys| member(id, keys, |_| ()), |id| member(id, 9, |own| own.is_copy = true));

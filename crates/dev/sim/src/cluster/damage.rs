@@ -134,7 +134,7 @@ impl World {
     /// Returns a member of the cluster that has lost its disk, and whose data another member disputes.
     fn lost_member_in_dispute(&self) -> Option<u64> {
         let statuses = self.members.keys().filter_map(|id| self.data_status(*id));
-        let mut disputed = statuses.flat_map(|own| own.opponents).map(|(id, _)| id);
+        let mut disputed = statuses.flat_map(|own| own.disputed_with).map(|(id, _)| id);
         disputed.find(|id| {
             self.ledger.latest_model().members.contains_key(id) && self.members[id].departure.is_some()
         })
@@ -202,7 +202,7 @@ impl World {
             .members
             .keys()
             .filter_map(|other| self.data_status(*other))
-            .any(|other| other.opponents.contains_key(&id));
+            .any(|other| other.disputed_with.contains_key(&id));
 
         if is_disputed || (is_unaware && !self.faults_enabled && (is_accused || !self.flips_bits())) {
             let marked = boot::database(&self.members[&id].disk).mark_damaged();
@@ -335,7 +335,7 @@ fn check_snapshot(sender: &Process, receiver: raft::MemberId) -> Result<(), Stri
     let data_status = sender.applier.database().data_status();
     let is_voter = sender.store().members().voters().any(|id| id == receiver.0);
     let is_justified = data_status.is_disputed()
-        && !data_status.opponents.contains_key(&receiver.0)
+        && !data_status.disputed_with.contains_key(&receiver.0)
         && is_voter
         && sender.needed_for_quorum.contains(&receiver);
     if data_status.is_suspect() && !is_justified {

@@ -169,7 +169,7 @@ impl Integrity {
     /// Pins the state at `index` for a comparison that `member` runs.
     async fn pin_for(&self, member: u64, index: Index, with_copy: bool) -> PinResponse {
         self.release(member);
-        if with_copy && self.engine.database().data_status().opponents.contains_key(&member) {
+        if with_copy && self.engine.database().data_status().disputed_with.contains_key(&member) {
             let database = self.engine.database().clone();
             // The comparison reports an error, and publishes the new data status.
             let _ = self.engine.background().run(move || database.end_dispute(member)).await;
