@@ -2,7 +2,7 @@
 //!
 //! [`Table`] counts the heaviest clients, prefixes or methods for a [`Report`]. A [`Gate`] limits the work in progress,
 //! and shares it fairly between [`Flow`]s. [`Window`] finds that limit for writes. [`health`] has the other report
-//! that members and tools share.
+//! that members and tools share, and [`kubestore`] what both know about the keys of Kubernetes.
 #![allow(missing_docs, reason = "internal crate")]
 
 pub mod connections;
