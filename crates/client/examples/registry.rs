@@ -6,7 +6,8 @@ use futures_util::TryStreamExt;
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Error> {
     let client = Client::connect(Options::new(["127.0.0.1:2379"])).await?;
-    let (kv, session) = (client.kv(), Session::open(&client, 5).await?);
+    let kv = client.kv();
+    let session = Session::open(&client, 5).await?;
     kv.put_with_lease(format!("services/{}", std::process::id()), "ready", session.lease()).await?;
     let mut updates = kv.follow_prefix("services/").await?;
     while let Some(update) = updates.try_next().await? {

@@ -323,7 +323,8 @@ fn choose_local_address(config: &Config) -> Option<IpAddr> {
     if !config.features.set_member_local_addr {
         return None;
     }
-    let (urls, address) = (&config.advertise_peer_urls, config.local_address());
+    let urls = &config.advertise_peer_urls;
+    let address = config.local_address();
     log::info!(
         "searching for a suitable member local address in AdvertisePeerURLs",
         "advertise-peer-urls" = urls
