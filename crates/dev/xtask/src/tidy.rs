@@ -425,10 +425,11 @@ mod tests {
 
     #[test]
     fn use_of_a_higher_layer_in_member_is_reported() {
-        let root = ("lib.rs", "mod http; mod status; mod new; mod peer; mod rpc; mod life;");
-        let (http, status, rpc, life) = (("http.rs", ""), ("status.rs", ""), ("rpc.rs", ""), ("life.rs", ""));
+        let root = ("lib.rs", "mod http; mod grpc_status; mod new; mod peer; mod rpc; mod start_and_stop;");
+        let (http, status, rpc, life) =
+            (("http.rs", ""), ("grpc_status.rs", ""), ("rpc.rs", ""), ("start_and_stop.rs", ""));
         let used_by = |file, text| findings_in_member(&[root, http, status, rpc, life, (file, text)]);
-        let nested = "#[cfg(test)] mod tests; use crate::{status::{self, A}, rpc::{B, C}, http};";
+        let nested = "#[cfg(test)] mod tests; use crate::{grpc_status::{self, A}, rpc::{B, C}, http};";
         let found = used_by("peer/mod.rs", nested);
         assert!(
             found.contains("peer must not use rpc") && found.contains("peer must not use http"),
@@ -436,11 +437,17 @@ mod tests {
         );
         assert_eq!(found.lines().count(), 2, "{found}");
         assert_eq!(
-            used_by("peer.rs", "#[cfg(test)] mod tests { use crate::life; } fn a() { crate::status::b() }"),
+            used_by(
+                "peer.rs",
+                "#[cfg(test)] mod tests { use crate::start_and_stop; } fn a() { crate::grpc_status::b() }"
+            ),
             ""
         );
-        assert!(used_by("peer.rs", "fn a() { super::life::b() }").contains("peer must not use life"));
-        assert!(used_by("new.rs", "use crate::status;").contains("missing in MEMBER_LAYERS"));
+        assert!(
+            used_by("peer.rs", "fn a() { super::start_and_stop::b() }")
+                .contains("peer must not use start_and_stop")
+        );
+        assert!(used_by("new.rs", "use crate::grpc_status;").contains("missing in MEMBER_LAYERS"));
     }
 
     #[test]

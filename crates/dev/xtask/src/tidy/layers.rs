@@ -130,7 +130,7 @@ mod tests {
     #[test]
     fn dependencies_against_the_rules_are_reported_except_in_tests() {
         for chain in [
-            &["core/lifecycle", "net/http1"][..],
+            &["core/lifecycle", "net/nonblocking"][..],
             &["core/backup", "member/settings"],
             &["member/service", "member/upkeep"],
             &["benchmark", "dev/cluster"],
