@@ -268,7 +268,7 @@ fn licences(metadata: &serde_json::Value, found: &mut Vec<String>) {
     for package in metadata["packages"].as_array().into_iter().flatten() {
         let licence = package["license"].as_str().unwrap_or("");
         if !licence_allowed(licence) {
-            bad.insert(format!("{} {}: licence {licence:?}", package["name"], package["emulated_version"]));
+            bad.insert(format!("{} {}: licence {licence:?}", package["name"], package["version"]));
         }
     }
     found.extend(bad);

@@ -110,8 +110,8 @@ fn npm_components(source: &Path) -> Result<Vec<Value>> {
     let bundled =
         lock["packages"].as_object().into_iter().flatten().filter(|(_, package)| package["dev"] != true);
     let components = bundled.filter_map(|(dir, package)| {
-let name = dir.rsplit_once("node_modules/")?.1;
-let version = package["version"].as_str()?;
+        let name = dir.rsplit_once("node_modules/")?.1;
+        let version = package["version"].as_str()?;
         let purl = format!("pkg:npm/{}@{version}", name.replace('@', "%40"));
         let licenses = json!([{"expression": package["license"]}]);
         Some(json!({"type": "library", "bom-ref": purl, "purl": purl, "name": name, "version": version, "licenses": licenses}))
