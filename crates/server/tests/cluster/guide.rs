@@ -1,11 +1,11 @@
-//! Runs the commands in docs/security.md, and those of other pages that use its certificates.
+//! Runs the commands in docs/machines.md and docs/security.md, and checks the outputs that these pages show.
 
 use std::path::Path;
 
-use cluster::guide;
+use cluster::{guide, timers};
 use harness::{balsa, etcdctl, run};
 
-const GUIDE: &str = include_str!("../../../../docs/security.md");
+const SECURITY: &str = include_str!("../../../../docs/security.md");
 const MACHINES: &str = include_str!("../../../../docs/machines.md");
 
 /// Defines `check_peer_port HOST`, which fails unless the port accepts the peer `m1`, and refuses the certificates of
@@ -26,20 +26,216 @@ fn commands_in(document: &'static str, prefix: &str) -> &'static str {
     guide::blocks(document).find(has_prefix).unwrap_or_else(|| panic!("no block with {prefix}"))
 }
 
-fn commands(prefix: &str) -> &'static str {
-    commands_in(GUIDE, prefix)
-}
-
-/// Runs `script` with the three programs, and returns the output.
-fn run_script(script: &str) -> String {
+/// Calls `run` with the three programs and an empty directory.
+fn with_tools<T>(run: impl FnOnce(&[(&str, &Path)], &Path) -> T) -> T {
     cluster::external::require_program("curl");
     let dir = tempfile::tempdir().expect("a directory");
     let tools =
         [("etcd", &*balsa()), ("etcdctl", etcdctl()), ("etcdutl", &cluster::reference::etcdutl(etcdctl()))];
-    let output = guide::run(script, &tools, dir.path());
+    run(&tools, dir.path())
+}
+
+/// Runs `script` with the three programs, and returns the output.
+fn run_script(script: &str) -> String {
+    let output = with_tools(|tools, dir| guide::run(script, tools, dir));
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "{out}\n{err}");
     out.into_owned()
+}
+
+/// Returns the output that `page` shows after these commands.
+fn output_of(page: &'static str, commands: &str) -> &'static str {
+    let (_, rest) = page
+        .split_once(&format!("```sh\n{commands}```\n```text\n"))
+        .unwrap_or_else(|| panic!("the page shows no output of\n{commands}"));
+    rest.split_once("```").expect("the end of the output").0
+}
+
+/// Defines how a [`Walk`] runs the commands in `$step`. `follow` finds their output in the file `printed`.
+const STEP_FUNCTIONS: &str = r#"
+export ETCDCTL_COMMAND_TIMEOUT=60s ETCDCTL_DIAL_TIMEOUT=60s
+attempt() { eval "$step" > printed; }
+once() { attempt; cat printed; }
+retried() { soon attempt; cat printed; }
+with_password() { printf 'secret\nsecret\n' | once; }
+restart_members() {
+    for n in 1 2 3; do
+        soon etcdctl member ok-to-stop m$n
+        on 10.0.0.$n 'systemctl restart etcd'
+        soon etcdctl endpoint health
+    done
+}"#;
+
+/// A reader's way through the guides, on the test hosts of `init/hosts.sh`.
+struct Walk {
+    /// The commands and their outputs, in the form that [`guide::check`] takes.
+    document: String,
+}
+
+impl Walk {
+    fn new() -> Self {
+        let hosts = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/init/hosts.sh");
+        Self { document: String::new() }.shell(&format!(". '{hosts}'{STEP_FUNCTIONS}"))
+    }
+
+    /// Adds commands that the guides describe only in words, or that check a result. Their output is ignored.
+    fn shell(mut self, script: &str) -> Self {
+        self.document += &format!("```sh\n{script}\n```\n");
+        self
+    }
+
+    /// Adds the block of `page` that has a line beginning with `prefix`. `runner` runs it from the variable `step`, and must
+    /// print what the page shows.
+    fn step(self, page: &'static str, prefix: &str, runner: &str) -> Self {
+        let commands = commands_in(page, prefix);
+        let mut walk = self.shell(&format!("step=$(cat <<'END'\n{commands}END\n)\n{runner}"));
+        walk.document += &format!("```text\n{}```\n", output_of(page, commands));
+        walk
+    }
+
+    /// Starts the members that the first run of `init` has printed, with the timers for a busy machine.
+    fn start_members(self) -> Self {
+        let settings = String::from_iter(timers::settings().map(|(key, value)| format!("{key}: {value}\n")));
+        self.shell(&format!("echo '{settings}' >> cluster/settings.yml; etcdutl init cluster"))
+            .shell("follow; . cluster/admin/env; soon etcdctl endpoint health")
+    }
+
+    fn check(&self) {
+        cluster::external::require_program("nsenter");
+        with_tools(|tools, dir| guide::check(&self.document, tools, dir));
+    }
+}
+
+fn walk_through_machines() -> Walk {
+    let package_settings = concat!(env!("CARGO_MANIFEST_DIR"), "/../../packaging/etcd.conf.yml");
+    Walk::new()
+        .shell(&format!("on 10.0.0.8 \"cp '{package_settings}' /etc/etcd/\""))
+        .step(MACHINES, "sudo systemctl enable", r#"on 10.0.0.8 "$step""#)
+        .shell("on 10.0.0.8 'systemctl stop etcd'")
+        .step(MACHINES, "etcdutl init cluster m1=", "once")
+        .start_members()
+        .shell(r#"soon eval "etcdctl status | grep 'Backup: can restore'""#)
+        .step(MACHINES, ". cluster/admin/env", "retried")
+        .step(MACHINES, "cluster/admin/users.sh", "once")
+        .step(MACHINES, "etcdutl backup verify", "retried")
+        // A slow machine can cause findings, with which the command fails.
+        .step(MACHINES, "sudo etcdctl diagnostic", r#"on 10.0.0.1 "$step || true""#)
+        .step(MACHINES, "echo 'quota-backend-bytes", "once")
+        .shell("follow")
+        .step(MACHINES, "cd /var/lib/etcd", r#"on 10.0.0.1 "${step/sudo -u etcd/}""#)
+        .step(MACHINES, "etcdctl member ok-to-stop", "retried")
+        .step(MACHINES, "etcdctl move-leader", "retried")
+        // Only in this cluster does `root` have a password.
+        .step(SECURITY, "etcdctl user passwd root", "with_password")
+        .step(MACHINES, "etcdutl init cluster m4=", "once")
+}
+
+/// Starts three members without authentication, and then creates the users of the security guide.
+fn walk_to_users() -> Walk {
+    Walk::new()
+        .shell("init m1=10.0.0.1 m2=10.0.0.2 m3=10.0.0.3")
+        .start_members()
+        .step(SECURITY, "etcdutl init cluster --client=alice", "once")
+        .step(SECURITY, "etcdctl auth enable", "once")
+        .step(SECURITY, "etcdctl user add alice", "once")
+        .step(SECURITY, "etcdctl put /config/color", "once")
+}
+
+fn walk_through_certificates() -> Walk {
+    let alice_only_reads = r#"
+fails etcdctl --cert=cluster/clients/alice/alice.pem --key=cluster/clients/alice/alice.key put /config/color red 2> refusal
+grep 'permission denied' refusal"#;
+    let steal_certificate = r#"
+cp -r cluster/clients/alice stolen
+thief() { etcdctl --cert=stolen/alice.pem --key=stolen/alice.key get /config/color "$@"; }
+is_thief_refused() { fails thief --dial-timeout=2s --command-timeout=2s; }
+soon thief"#;
+    walk_to_users()
+        .shell(alice_only_reads)
+        .step(SECURITY, "etcdutl init cluster --renew", "once")
+        .shell("follow")
+        // The member ends the connection, because `s_client` has no certificate.
+        .step(SECURITY, "openssl s_client", "(set +o pipefail; once)")
+        .shell(r#"grep -x "$(openssl x509 -in cluster/m1/server.pem -noout -serial)" printed"#)
+        .step(SECURITY, "etcdutl init cluster --new-ca=trust", "once")
+        .shell("follow_step 1 2 3")
+        .step(SECURITY, "etcdutl init cluster --new-ca=issue", "retried")
+        .shell("follow_step 1 2 3; restart_members")
+        .step(SECURITY, "etcdutl init cluster --new-ca=retire", "retried")
+        .shell("follow_step 1 2 3")
+        .shell(steal_certificate)
+        .step(SECURITY, "etcdutl init cluster --revoke", "once")
+        .shell("follow; is_thief_refused")
+        .shell("restart_members; is_thief_refused; etcdctl get /config/color | grep -x blue")
+        .shell("rm -r cluster; cp -r hosts/10.0.0.1/etc/etcd copy")
+        .step(SECURITY, "etcdutl init cluster --adopt", "once")
+}
+
+fn walk_to_a_shared_console() -> Walk {
+    let (_, rest) = SECURITY.split_once("```nginx\n").expect("the lines for nginx");
+    let (site, _) = rest.split_once("```").expect("the end of the lines for nginx");
+    let start_nginx = format!(
+        r#"
+cp cluster/m1/server.pem console.crt; cp cluster/m1/server.key console.key
+cat > nginx.conf <<'END'
+user root; master_process off; daemon off; pid nginx.pid; events {{}}
+http {{
+    access_log off; client_body_temp_path .; proxy_temp_path .; fastcgi_temp_path .; uwsgi_temp_path .; scgi_temp_path .;
+    {site}
+}}
+END
+PATH=$PATH:/usr/sbin nginx -e stderr -p $PWD -c nginx.conf &
+soon curl -fsS --cacert cluster/ca/ca.pem https://127.0.0.1:8443/"#
+    );
+    let log_in = r#"
+call() { curl -fsS --cacert cluster/ca/ca.pem -b jar -c jar -H 'Origin: https://127.0.0.1:8443' -d $2 https://127.0.0.1:8443/api/$1; }
+call login '{"name":"ann","password":"secret"}'
+call value '{"key":"/config/color"}' | grep -F '"base64":"Ymx1ZQ=="'"#;
+    let only_users_with_a_password_can_change_it = r#"
+passwd() { echo new | etcdctl user passwd $1 --interactive=false &> answer; }
+fails passwd alice
+grep -F "then run 'user delete'" answer
+fails passwd root
+grep 'grant it the role root' answer
+passwd ann
+grep 'Password updated' answer"#;
+    walk_to_users()
+        .step(
+            SECURITY,
+            "etcdutl init cluster --client=console",
+            r#"eval "$step"; soon curl -sS 127.0.0.1:2390"#,
+        )
+        .shell(&start_nginx)
+        .step(SECURITY, "etcdctl user add ann", "with_password")
+        .shell(log_in)
+        .shell(only_users_with_a_password_can_change_it)
+        .step(SECURITY, "etcdctl user add admin", "with_password")
+}
+
+#[test]
+fn each_block_of_the_guides_is_run_and_shows_its_output() {
+    let walks = [walk_through_machines(), walk_through_certificates(), walk_to_a_shared_console()];
+    for commands in guide::blocks(MACHINES).chain(guide::blocks(SECURITY)) {
+        assert!(walks.iter().any(|walk| walk.document.contains(commands)), "no test runs\n{commands}");
+    }
+}
+
+#[test]
+#[ignore = "external: curl, openssl, user namespaces"]
+fn commands_of_the_guide_for_machines_work_as_written() {
+    walk_through_machines().check();
+}
+
+#[test]
+#[ignore = "external: curl, openssl, user namespaces"]
+fn commands_of_the_security_guide_work_as_written() {
+    walk_through_certificates().check();
+}
+
+#[test]
+#[ignore = "external: curl, nginx, openssl, user namespaces"]
+fn steps_for_a_shared_console_lead_to_a_login() {
+    walk_to_a_shared_console().check();
 }
 
 #[test]
@@ -208,104 +404,40 @@ fn no_guide_creates_a_ca_without_init() {
 
 #[test]
 #[ignore = "external: curl, openssl, user namespaces"]
-fn commands_of_the_security_guide_work_as_written() {
-    cluster::external::require_program("curl");
-    let dir = tempfile::tempdir().expect("a directory");
-    let init = commands("etcdutl init pki m1=127.0.0.1");
-    let (start_with_flags, write_config_files) =
-        (commands("etcd --name=m$n"), commands("for n in 1 2 3; do cat > m$n.yaml"));
-    let (renew, show) = (commands("etcdutl init pki --renew"), commands("openssl s_client"));
-    let (users, revoke) = (commands("etcdctl auth enable"), commands("etcdutl init pki --revoke"));
-    let script = format!(
-        r#"
-wait_until_ready() {{ until [ $(grep -l 'ready to serve client requests' m?.log | wc -l) = 3 ]; do sleep 0.1; done; }}
-alice() {{ ETCDCTL_CERT=pki/clients/alice/alice.pem ETCDCTL_KEY=pki/clients/alice/alice.key etcdctl "$@"; }}
-{CHECK_PEER_PORT}
-{init}
-{start_with_flags}
-wait_until_ready
+fn tls_flags_of_the_security_guide_keep_out_clients_as_peers_and_revoked_clients() {
+    let flags = [
+        "--cert-file=pki/m1/server.pem",
+        "--key-file=pki/m1/server.key",
+        "--trusted-ca-file=pki/m1/ca.pem",
+        "--client-cert-auth",
+        "--client-crl-file=pki/m1/revoked-clients.crl",
+        "--peer-cert-file=pki/m1/peer.pem",
+        "--peer-key-file=pki/m1/peer.key",
+        "--peer-trusted-ca-file=pki/m1/peer-ca.pem",
+        "--peer-client-cert-auth",
+        "--peer-crl-file=pki/m1/revoked-peers.crl",
+    ];
+    for flag in flags {
+        let name = flag.split_once('=').map_or(flag, |(name, _)| name);
+        assert!(SECURITY.contains(&format!("| `{name}` |")), "the guide's table lacks {name}");
+    }
+
+    let flags = flags.join(" ");
+    run_script(&format!(
+        r#"{CHECK_PEER_PORT}
+etcdutl init pki m1=127.0.0.1 --client=alice
+etcd --name=m1 --members-file=pki/m1/members \
+    --listen-client-urls=https://127.0.0.1:2379 --advertise-client-urls=https://127.0.0.1:2379 \
+    --listen-peer-urls=https://127.0.0.1:2380 --initial-advertise-peer-urls=https://127.0.0.1:2380 {flags} 2> m1.log &
+. pki/admin/env
+until etcdctl endpoint health; do kill -0 $!; done
 check_peer_port 127.0.0.1
-{users}
-{renew}
-{show}
-openssl x509 -in pki/m1/server.pem -noout -serial
-etcdctl endpoint health
-if alice --command-timeout=60s put /config/color red; then echo "alice may write"; exit 1; fi
 cp -r pki/clients/alice stolen
-alice() {{ ETCDCTL_CERT=stolen/alice.pem ETCDCTL_KEY=stolen/alice.key etcdctl "$@"; }}
-alice get /config/color --keys-only
-{revoke}
-if alice --command-timeout=2s get /config/color; then echo "the revoked certificate is still accepted"; exit 1; fi
-kill $(jobs -p); wait; rm m?.log
-{write_config_files}
-for n in 1 2 3; do etcd --config-file=m$n.yaml 2> m$n.log & done
-wait_until_ready
-check_peer_port 127.0.0.1
-etcdctl get /config/color
-if alice --command-timeout=2s get /config/color; then echo "the revoked certificate is accepted after the restart"; exit 1; fi
-"#
-    );
-    let tools =
-        [("etcd", &*balsa()), ("etcdctl", etcdctl()), ("etcdutl", &cluster::reference::etcdutl(etcdctl()))];
-    let output = guide::run(&script, &tools, dir.path());
-    let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    let logs =
-        (1..4).map(|n| std::fs::read_to_string(dir.path().join(format!("m{n}.log"))).unwrap_or_default());
-    assert!(output.status.success(), "{out}\n{err}\n{}", logs.collect::<String>());
-    let serials: Vec<&str> = out.lines().filter(|line| line.starts_with("serial=")).collect();
-    assert!(serials.len() == 2 && serials[0] == serials[1], "the member uses the renewed certificate\n{out}");
-    assert!(err.contains("permission denied"), "{err}");
-    assert_eq!(out.matches("/config/color\nblue\n").count(), 2, "{out}");
-}
-
-#[test]
-#[ignore = "external: curl, nginx, openssl, user namespaces"]
-fn steps_for_a_shared_console_lead_to_a_login() {
-    let (pki, members) = (commands("etcdutl init pki m1=127.0.0.1"), commands("etcd --name=m$n"));
-    let (users, console) = (commands("etcdctl auth enable"), commands("etcdutl init pki --client=console"));
-    let site = GUIDE
-        .split("```nginx\n")
-        .nth(1)
-        .and_then(|rest| rest.split("```").next())
-        .expect("the lines for nginx");
-    let add_ann = commands("etcdctl user add ann");
-    let script = format!(
-        r#"
-export ETCDCTL_COMMAND_TIMEOUT=60s ETCDCTL_DIAL_TIMEOUT=60s
-{pki}
-{members}
-until [ $(grep -l 'ready to serve client requests' m?.log | wc -l) = 3 ]; do sleep 0.1; done
-{users}
-{console}
-cp pki/m1/server.pem console.crt; cp pki/m1/server.key console.key
-cat > nginx.conf <<'END'
-user root; master_process off; daemon off; pid nginx.pid; events {{}}
-http {{
-    access_log off; client_body_temp_path .; proxy_temp_path .; fastcgi_temp_path .; uwsgi_temp_path .; scgi_temp_path .;
-    {site}
-}}
-END
-PATH=$PATH:/usr/sbin nginx -e stderr -p $PWD -c nginx.conf &
-printf 'secret\nsecret\n' | {{
-{add_ann}
-}}
-until curl -fs --cacert pki/ca/ca.pem https://127.0.0.1:8443/ > /dev/null; do kill -0 $!; sleep 0.1; done
-call() {{ curl -fsS --cacert pki/ca/ca.pem -b jar -c jar -H 'Origin: https://127.0.0.1:8443' -d $2 https://127.0.0.1:8443/api/$1; }}
-call login '{{"name":"ann","password":"secret"}}'
-call value '{{"key":"/config/color"}}'
-
-for name in alice root; do
-    if echo new | etcdctl user passwd $name --interactive=false 2>&1; then exit 1; fi
-done
-echo new | etcdctl user passwd ann --interactive=false"#
-    );
-    let output = run_script(&script);
-    assert!(output.contains(r#""base64":"Ymx1ZQ==""#), "{output}");
-    assert!(
-        output.contains("then run 'user delete'") && output.contains("grant it the role root"),
-        "{output}"
-    );
-    assert_eq!(output.matches("Password updated").count(), 1, "{output}");
+thief() {{ etcdctl --cert=stolen/alice.pem --key=stolen/alice.key get key "$@"; }}
+thief --command-timeout=60s
+etcdutl init pki --revoke=alice
+if thief --command-timeout=2s; then echo "the revoked certificate is still accepted"; exit 1; fi"#
+    ));
 }
 
 #[test]

@@ -81,16 +81,15 @@ write_steadily &
 writer=$!
 
 echo '== a new CA'
-ln -s cluster pki
-manual security 'etcdutl init pki --new-ca=trust'
+manual security 'etcdutl init cluster --new-ca=trust'
 follow_step 1 2 3
 install_api_server_files
-manual security 'etcdutl init pki --new-ca=issue'
+manual security 'etcdutl init cluster --new-ca=issue'
 follow_step 1 2 3
 install_api_server_files
 refused 'kube-apiserver at 10.0.0.9 is connected with a certificate of the old CA' --new-ca=retire
 restart_members 1 2 3
-manual security 'etcdutl init pki --new-ca=retire'
+manual security 'etcdutl init cluster --new-ca=retire'
 follow_step 1 2 3
 install_api_server_files
 
@@ -126,8 +125,8 @@ soon eval "etcdctl --endpoints=https://10.0.0.4:2379 get --consistency=s --keys-
 for n in 5 6; do on 10.0.0.$n 'systemctl stop etcd; rm -r /var/lib/etcd/*'; done
 fails create '"name": "without-a-quorum"'
 for n in 5 6; do on 10.0.0.$n 'systemctl restart etcd'; done
-soon eval "{ $(block machines 'etcdctl diagnostic') || true; } | grep -oE 'recover-[0-9a-f]+' > code"
-for n in 4 5 6; do on 10.0.0.$n "$(block machines 'echo CODE' | sed "s/CODE/$(head -n 1 code)/")"; done
+soon eval "{ $(block runbooks/lost-quorum 'etcdctl diagnostic') || true; } | grep -oE 'recover-[0-9a-f]+' > code"
+for n in 4 5 6; do on 10.0.0.$n "$(block runbooks/lost-quorum 'echo CODE' | sed "s/CODE/$(head -n 1 code)/")"; done
 soon etcdctl endpoint health
 soon has_voters m4 m5 m6
 kill_api_server
