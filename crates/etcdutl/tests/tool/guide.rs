@@ -1,10 +1,13 @@
-//! The commands of the guides, executed as written.
+//! The commands of the guides and runbooks, executed as written.
 
-use cluster::guide;
+use std::path::Path;
+
+use cluster::{external, guide, timers};
 
 use super::fixture::{balsa, etcdctl, etcdutl};
 
 const EXERCISES: &str = include_str!("../../../../docs/exercises.md");
+const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
 pub fn check(document: &str) {
     let dir = tempfile::tempdir().unwrap();
@@ -12,16 +15,82 @@ pub fn check(document: &str) {
     guide::check(document, &tools, dir.path());
 }
 
+/// Checks the outputs on a page in `docs`. The script of the same name in the folder `guide` stages what the page is
+/// about on a cluster of `etcdutl init`, and runs the page's commands.
+fn follow(page: &str) {
+    for program in ["jq", "nsenter", "openssl"] {
+        external::require_program(program);
+    }
+    let name = page.rsplit('/').next().unwrap();
+    let settings = String::from_iter(timers::settings().map(|(name, value)| format!("{name}: {value}\n")));
+    let scripts = format!("{}/tests/tool/guide", env!("CARGO_MANIFEST_DIR"));
+    let script = format!(
+        "page='{REPOSITORY}/docs/{page}.md' settings='{settings}'
+        . '{REPOSITORY}/crates/server/tests/cluster/init/hosts.sh'
+        . '{scripts}/page.sh'
+        . '{scripts}/{name}.sh'"
+    );
+
+    let dir = tempfile::tempdir().unwrap();
+    let tools = [("etcd", &*balsa()), ("etcdctl", &*etcdctl()), ("etcdutl", etcdutl())];
+    let output = guide::run(&script, &tools, dir.path());
+    let [out, err] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+    assert!(output.status.success() && out.ends_with("the script is complete\n"), "{out}\n{err}");
+}
+
+macro_rules! pages {
+    ($($test:ident: $page:literal,)*) => {$(
+        #[test]
+        #[ignore = "external: jq, openssl, user namespaces"]
+        fn $test() {
+            follow($page);
+        }
+    )*};
+}
+
+pages! {
+    backup_guide_shows_real_outputs: "backup",
+    members_guide_shows_real_outputs: "members",
+    monitoring_guide_shows_real_outputs: "monitoring",
+    revert_guide_shows_real_outputs: "revert",
+    runbook_brings_a_member_back: "runbooks/member-down",
+    runbook_recovers_a_lost_quorum: "runbooks/lost-quorum",
+    runbook_restores_lost_data: "runbooks/lost-data",
+    runbook_brings_deleted_keys_back: "runbooks/deleted-keys",
+    runbook_makes_space_in_a_full_database: "runbooks/database-full",
+    runbook_starts_a_member_after_a_full_disk: "runbooks/disk-full",
+    runbook_repairs_and_salvages_damaged_data: "runbooks/damaged-data",
+    runbook_finds_who_causes_the_load: "runbooks/slow-cluster",
+    runbook_renews_expired_certificates: "runbooks/expired-certificate",
+    runbook_resumes_a_failing_backup: "runbooks/failing-backup",
+    runbook_shows_why_a_member_waits: "runbooks/waiting-member",
+    runbook_ends_a_split_brain: "runbooks/split-brain",
+}
+
+#[test]
+fn each_alert_leads_to_a_runbook_that_names_it() {
+    let read = |path: &str| std::fs::read_to_string(Path::new(REPOSITORY).join(path)).unwrap();
+    let rules = read("deploy/prometheus/alerts.yml");
+    let index = read("docs/runbooks/README.md");
+
+    for name in rules.lines().filter_map(|line| line.trim_start().strip_prefix("- alert: ")) {
+        let alert = format!("`{name}`");
+        let row = index.lines().find(|row| row.contains(&alert));
+        let link = row.and_then(|row| row.strip_suffix(") |")?.rsplit_once('('));
+        let (_, page) = link.unwrap_or_else(|| panic!("add {alert} to docs/runbooks/README.md"));
+        assert!(read(&format!("docs/runbooks/{page}")).contains(&alert), "{page} does not name {alert}");
+    }
+}
+
 #[test]
 #[ignore = "external: user namespaces"]
-fn commands_of_the_backup_guide_work_as_written() {
-    // The script of backup.md needs the cluster that the exercise leaves running.
-    check(&(guide::exercise(EXERCISES, "Undo and restore") + include_str!("../../../../docs/backup.md")));
+fn commands_of_the_backup_exercise_work_as_written() {
+    check(&guide::exercise(EXERCISES, "Undo and restore"));
 }
 
 #[test]
 #[ignore = "external: openssl, user namespaces"]
-fn commands_of_the_recovery_guide_work_as_written() {
-    cluster::external::require_program("openssl");
+fn commands_of_the_recovery_exercise_work_as_written() {
+    external::require_program("openssl");
     check(&guide::exercise(EXERCISES, "Recover"));
 }
