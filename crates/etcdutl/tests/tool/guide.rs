@@ -48,23 +48,24 @@ macro_rules! pages {
     )*};
 }
 
+// Together these take minutes, so .ci/slow runs them.
 pages! {
-    backup_guide_shows_real_outputs: "backup",
-    members_guide_shows_real_outputs: "members",
-    monitoring_guide_shows_real_outputs: "monitoring",
-    revert_guide_shows_real_outputs: "revert",
-    runbook_brings_a_member_back: "runbooks/member-down",
-    runbook_recovers_a_lost_quorum: "runbooks/lost-quorum",
-    runbook_restores_lost_data: "runbooks/lost-data",
-    runbook_brings_deleted_keys_back: "runbooks/deleted-keys",
-    runbook_makes_space_in_a_full_database: "runbooks/database-full",
-    runbook_starts_a_member_after_a_full_disk: "runbooks/disk-full",
-    runbook_repairs_and_salvages_damaged_data: "runbooks/damaged-data",
-    runbook_finds_who_causes_the_load: "runbooks/slow-cluster",
-    runbook_renews_expired_certificates: "runbooks/expired-certificate",
-    runbook_resumes_a_failing_backup: "runbooks/failing-backup",
-    runbook_shows_why_a_member_waits: "runbooks/waiting-member",
-    runbook_ends_a_split_brain: "runbooks/split-brain",
+    nightly_backup_guide_shows_real_outputs: "backup",
+    nightly_members_guide_shows_real_outputs: "members",
+    nightly_monitoring_guide_shows_real_outputs: "monitoring",
+    nightly_revert_guide_shows_real_outputs: "revert",
+    nightly_runbook_brings_a_member_back: "runbooks/member-down",
+    nightly_runbook_recovers_a_lost_quorum: "runbooks/lost-quorum",
+    nightly_runbook_restores_lost_data: "runbooks/lost-data",
+    nightly_runbook_brings_deleted_keys_back: "runbooks/deleted-keys",
+    nightly_runbook_makes_space_in_a_full_database: "runbooks/database-full",
+    nightly_runbook_starts_a_member_after_a_full_disk: "runbooks/disk-full",
+    nightly_runbook_repairs_and_salvages_damaged_data: "runbooks/damaged-data",
+    nightly_runbook_finds_who_causes_the_load: "runbooks/slow-cluster",
+    nightly_runbook_renews_expired_certificates: "runbooks/expired-certificate",
+    nightly_runbook_resumes_a_failing_backup: "runbooks/failing-backup",
+    nightly_runbook_shows_why_a_member_waits: "runbooks/waiting-member",
+    nightly_runbook_ends_a_split_brain: "runbooks/split-brain",
 }
 
 #[test]
