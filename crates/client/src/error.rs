@@ -17,7 +17,7 @@ pub enum Error {
     /// The call timed out, on the client or on the server.
     #[error("context deadline exceeded")]
     Deadline,
-    /// The key of a session was deleted while it waited for a lock or an election.
+    /// The key of a session was deleted while it waited for a lock or an election, or while it led.
     #[error("session is expired")]
     SessionExpired,
     /// A certificate or key file cannot be used.

@@ -2,8 +2,8 @@
 
 use tls::{Alert, ClientFiles, Defect, ErrorKind};
 
-use crate::Obstacle;
 use crate::endpoint::Endpoint;
+use crate::{Obstacle, environment};
 
 pub(crate) const NO_CLIENT_PORT: &str = "the server does not speak HTTP/2 there, so it is no client port";
 const NO_PAGES: &str = "the server does not serve HTTP/1 there, as when it has --listen-client-http-urls";
@@ -15,7 +15,7 @@ pub(crate) struct Fault {
     pub text: String,
 }
 
-/// Describes faults to the users of a program whose TLS flags begin with `flag_prefix`.
+/// Describes faults to the users of a program whose TLS flags or variables begin with `flag_prefix`.
 pub(crate) struct Advisor<'a> {
     pub files: Option<&'a ClientFiles>,
     pub flag_prefix: &'static str,
@@ -40,12 +40,18 @@ impl Advisor<'_> {
         Some((Obstacle::Tls, text))
     }
 
+    /// Returns the flag or variable by which the user sets `name`.
+    fn setting(&self, name: &str) -> String {
+        let setting = format!("{}{name}", self.flag_prefix);
+        if self.flag_prefix == environment::PREFIX { setting.to_uppercase() } else { setting }
+    }
+
     fn explain_defect(&self, defect: Defect, reason: &str) -> String {
-        let prefix = self.flag_prefix;
+        let cacert = self.setting("cacert");
         let trust = match self.files.map_or("", |files| &files.ca_file) {
-            "" => format!("name the certificate of the CA that issued it with {prefix}cacert"),
+            "" => format!("name the certificate of the CA that issued it with {cacert}"),
             file => format!(
-                "{file} of {prefix}cacert does not contain the CA that issued it, so give the file of that CA"
+                "{file} of {cacert} does not contain the CA that issued it, so give the file of that CA"
             ),
         };
 
@@ -71,7 +77,8 @@ impl Advisor<'_> {
     }
 
     fn explain_alert(&self, received: Alert) -> String {
-        let prefix = self.flag_prefix;
+        let cert_setting = self.setting("cert");
+        let key_setting = self.setting("key");
         let cert = self.files.map_or("", |files| &files.cert_file);
         let alert = tls::alert_text(received);
         match received {
@@ -80,42 +87,42 @@ impl Advisor<'_> {
             }
             Alert::CertificateRequired => {
                 format!(
-                    "the server requires a client certificate; give one with {prefix}cert and {prefix}key"
+                    "the server requires a client certificate; give one with {cert_setting} and {key_setting}"
                 )
             }
             // With TLS 1.2, Go's servers send this alert for a missing certificate.
             Alert::HandshakeFailure if cert.is_empty() => format!(
                 "the server refused the TLS handshake ({alert}), probably because it requires a client certificate; \
-                 give one with {prefix}cert and {prefix}key"
+                 give one with {cert_setting} and {key_setting}"
             ),
             _ if cert.is_empty() => {
                 format!("the server refused the TLS session ({alert}); its log has the reason")
             }
             _ if tls::is_not_for_clients(cert) => format!(
-                "the client certificate {cert} of {prefix}cert is not for clients; give one whose extended key usage has \
+                "the client certificate {cert} of {cert_setting} is not for clients; give one whose extended key usage has \
                  clientAuth"
             ),
             Alert::UnknownCA => format!(
-                "the server does not trust the CA that issued the client certificate {cert} of {prefix}cert; \
+                "the server does not trust the CA that issued the client certificate {cert} of {cert_setting}; \
                  give one from the CA in the server's --trusted-ca-file"
             ),
             Alert::CertificateExpired => {
                 format!(
-                    "the client certificate {cert} of {prefix}cert has expired or is not yet valid; renew it, or correct the \
+                    "the client certificate {cert} of {cert_setting} has expired or is not yet valid; renew it, or correct the \
                      server's clock"
                 )
             }
             _ => format!(
-                "the server refused the client certificate {cert} of {prefix}cert ({alert}); its log has the reason"
+                "the server refused the client certificate {cert} of {cert_setting} ({alert}); its log has the reason"
             ),
         }
     }
 
     /// Describes a server that only accepts TLS connections.
     pub fn explain_tls_server(&self, endpoint: &Endpoint, has_tls_settings: bool) -> String {
-        let prefix = self.flag_prefix;
+        let cacert = self.setting("cacert");
         let url = endpoint.url(true);
-        let advice = if has_tls_settings { String::new() } else { format!(" and its CA in {prefix}cacert") };
+        let advice = if has_tls_settings { String::new() } else { format!(" and its CA in {cacert}") };
         format!("the server requires TLS; name it as {url}{advice}")
     }
 

@@ -102,7 +102,7 @@ impl Follower {
         loop {
             tokio::time::sleep(PAUSE_BEFORE_RETRY).await;
             match self.prefix.latest_revision().await {
-                Err(error) if is_transient(&error) => {}
+                Err(error) if error.is_transient() => {}
                 revision => {
                     *self = Follower::new(self.prefix.clone(), revision?);
                     return Ok(());
@@ -142,11 +142,6 @@ impl Follower {
         }
         Ok(Some(response.events.into_iter().map(|event| digest.apply(event)).collect()))
     }
-}
-
-fn is_transient(error: &Error) -> bool {
-    use ErrorKind::{Timeout, TooManyRequests, Unavailable, Unreachable};
-    matches!(error.kind(), Timeout | TooManyRequests | Unavailable | Unreachable)
 }
 
 #[derive(Clone)]
@@ -193,7 +188,7 @@ impl Pages {
                 }
                 // The next attempt asks for fewer keys.
                 Err(error) if error.kind() == ErrorKind::MessageTooLarge && self.keys_max > 1 => {}
-                Err(error) if is_transient(&error) => tokio::time::sleep(PAUSE_BEFORE_RETRY).await,
+                Err(error) if error.is_transient() => tokio::time::sleep(PAUSE_BEFORE_RETRY).await,
                 Err(error) => return Err(error),
             }
 

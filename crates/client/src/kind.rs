@@ -77,6 +77,12 @@ impl Error {
             Error::NoEndpoints | Error::SessionExpired => ErrorKind::Other,
         }
     }
+
+    /// Returns whether the same call may succeed later.
+    pub(crate) fn is_transient(&self) -> bool {
+        use ErrorKind::{Timeout, TooManyRequests, Unavailable, Unreachable};
+        matches!(self.kind(), Timeout | TooManyRequests | Unavailable | Unreachable)
+    }
 }
 
 fn of_message(message: &str) -> Option<ErrorKind> {

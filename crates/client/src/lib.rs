@@ -5,7 +5,9 @@ mod balancer;
 mod calls;
 mod codec;
 mod dial;
+mod election;
 mod endpoint;
+mod environment;
 mod error;
 mod events;
 mod fault;
@@ -35,6 +37,10 @@ mod watch;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+#[doc(hidden)]
+pub use election::Observer;
+pub use election::{Election, Leaders, Leadership};
+pub use environment::EnvError;
 pub use error::Error;
 #[doc(hidden)]
 pub use error::code_name;

@@ -11,6 +11,8 @@ use crate::{Client, Error, QueueKey, Session, When};
 pub struct LockGuard {
     lease: Lease,
     key: QueueKey,
+    /// The revision at which the key was found to be the oldest.
+    acquired_revision: i64,
 }
 
 /// A session that ends when it is dropped.
@@ -36,11 +38,21 @@ impl Client {
     /// # Errors
     /// A request has failed, or [`Error::SessionExpired`] if the lease has ended during the wait.
     pub async fn acquire(&self, name: impl AsRef<[u8]>, ttl: Duration) -> Result<LockGuard, Error> {
+        self.acquire_with_value(name.as_ref(), Bytes::new(), ttl).await
+    }
+
+    /// Like [`Client::acquire`], with a value for the key in the queue.
+    pub(crate) async fn acquire_with_value(
+        &self,
+        name: &[u8],
+        value: Bytes,
+        ttl: Duration,
+    ) -> Result<LockGuard, Error> {
         let ttl = ttl.max(Duration::from_secs(1));
         let queue = async {
             let session = Session::open(self, ttl.as_secs().try_into().unwrap_or(i64::MAX)).await?;
             let lease = Lease { session, ttl };
-            let key = lease.session.join(name.as_ref(), Bytes::new()).await?;
+            let key = lease.session.join(name, value).await?;
             Ok::<_, Error>((lease, key))
         };
 
@@ -49,11 +61,11 @@ impl Client {
             .await
             .map_err(|_| Error::Deadline)??;
 
-        tokio::select! {
+        let header = tokio::select! {
             turn = lease.session.wait_for_turn(&key) => turn?,
             () = lease.session.expired() => return Err(Error::SessionExpired),
         };
-        Ok(LockGuard { lease, key })
+        Ok(LockGuard { lease, key, acquired_revision: header.revision })
     }
 }
 
@@ -63,6 +75,14 @@ impl LockGuard {
     #[must_use]
     pub fn is_held(&self) -> Compare {
         When::created_at(&self.key.key, self.key.revision)
+    }
+
+    /// Returns a number that is higher for each later holder of the lock. Send it with each write to another system, and
+    /// let that system refuse numbers below the highest that it has seen. It can be compared with `ETCD_LOCK_REV` of
+    /// `etcdctl lock`, and with the revision in `Mutex.Header` of Go's client.
+    #[must_use]
+    pub fn fencing_token(&self) -> i64 {
+        self.acquired_revision
     }
 
     /// Waits until the lease of the lock has ended or could not be renewed in time.
@@ -78,5 +98,13 @@ impl LockGuard {
         tokio::time::timeout(self.lease.ttl, self.lease.session.leave(&self.key))
             .await
             .map_err(|_| Error::Deadline)?
+    }
+
+    pub(crate) fn key(&self) -> &QueueKey {
+        &self.key
+    }
+
+    pub(crate) fn session(&self) -> &Session {
+        &self.lease.session
     }
 }

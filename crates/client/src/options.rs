@@ -14,7 +14,7 @@ pub struct Options {
     /// Certificates for TLS connections. If set, endpoints without a scheme use TLS. Endpoints with `https://` also
     /// work without these files, with the CAs of the operating system.
     pub tls: Option<tls::ClientFiles>,
-    /// Prefix of the program's flags `cacert`, `cert` and `key`, which errors refer to.
+    /// Prefix of the program's flags or variables `cacert`, `cert` and `key`, which errors refer to.
     #[doc(hidden)]
     pub flag_prefix: &'static str,
     /// Timeout of the first login, and of an attempt to connect. With zero, there is none for the login, and an attempt

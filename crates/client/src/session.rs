@@ -1,4 +1,6 @@
 //! Sessions, on which locks and elections are based: a lease that is kept alive, with keys attached to it.
+use std::time::Duration;
+
 use bytes::Bytes;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::request_op::Request;
@@ -7,6 +9,8 @@ use proto::mvccpb::event::EventType;
 use tokio::sync::watch;
 
 use crate::{Client, Error, range};
+
+const PAUSE_BEFORE_RETRY: Duration = Duration::from_secs(1);
 
 /// A lease that is renewed in the background until the session is closed or the lease expires.
 pub struct Session {
@@ -25,6 +29,11 @@ pub struct QueueKey {
     /// Create revision of the key.
     pub revision: i64,
     prefix: Bytes,
+}
+
+/// Returns the prefix of the keys in the queue `name`.
+pub(crate) fn queue_prefix(name: &[u8]) -> Bytes {
+    [name, b"/"].concat().into()
 }
 
 impl Session {
@@ -83,7 +92,7 @@ impl Session {
     /// # Errors
     /// The transaction failed.
     pub async fn join(&self, name: &[u8], value: Bytes) -> Result<QueueKey, Error> {
-        let prefix = Bytes::from([name, b"/"].concat());
+        let prefix = queue_prefix(name);
         let key = Bytes::from([&prefix[..], format!("{:x}", self.lease).as_bytes()].concat());
         let put = PutRequest { key: key.clone(), value, lease: self.lease, ..PutRequest::default() };
         let response = self
@@ -137,6 +146,20 @@ impl Session {
         match response.kvs.first() {
             Some(record) if record.create_revision == own.revision => Ok(response.header.unwrap_or_default()),
             _ => Err(Error::SessionExpired),
+        }
+    }
+
+    /// Waits until `own` is no longer in the queue. Failed requests are retried.
+    pub(crate) async fn wait_until_removed(&self, own: &QueueKey) {
+        loop {
+            let waited = match self.check_queued(own).await {
+                Ok(header) => self.wait_for_delete(own.key.clone(), header.revision + 1).await,
+                Err(Error::SessionExpired) => return,
+                Err(error) => Err(error),
+            };
+            if waited.is_err() {
+                tokio::time::sleep(PAUSE_BEFORE_RETRY).await;
+            }
         }
     }
 

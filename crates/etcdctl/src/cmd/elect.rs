@@ -1,8 +1,7 @@
 //! `etcdctl elect`
 use bytes::Bytes;
 use client::Session;
-use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
-use proto::etcdserverpb::{RangeRequest, RangeResponse, WatchCreateRequest};
+use proto::etcdserverpb::RangeResponse;
 
 use super::lock::{self, Contender};
 use crate::call::{self, Call};
@@ -67,35 +66,12 @@ async fn campaign(connection: &call::Session, name: &[u8], proposal: Bytes) -> R
 
 /// Prints the current leader and each new one.
 async fn observe(connection: &call::Session, name: &[u8]) -> Result<(), Failure> {
-    let client = connection.client.clone().with_timeout(None);
-    let (key, range_end) = client::range::prefix(&[name, b"/"].concat());
-    let mut last_leader = None;
+    let mut observer = connection.client.clone().with_timeout(None).election(name).observer();
     loop {
-        let oldest = RangeRequest {
-            key: key.clone(),
-            range_end: range_end.clone(),
-            limit: 1,
-            sort_order: SortOrder::Ascend.into(),
-            sort_target: SortTarget::Create.into(),
-            ..RangeRequest::default()
-        };
-
-        let response = client.range(oldest).await?;
-        let revision = response.header.unwrap_or_default().revision;
-        let leader = response.kvs.first().map(|kv| (kv.key.clone(), kv.mod_revision));
-        if leader.is_some() && leader != last_leader {
+        let response = observer.next().await?;
+        if !response.kvs.is_empty() {
             connection.show(&Output::Get(&RangeResponse { more: false, ..response }))?;
             cli::output::check()?;
         }
-        last_leader = leader;
-
-        let request = WatchCreateRequest {
-            key: key.clone(),
-            range_end: range_end.clone(),
-            start_revision: revision + 1,
-            ..WatchCreateRequest::default()
-        };
-        // Any change may mean a new leader. If the watch is canceled, the next iteration opens a new one.
-        client.watch(request).next().await?;
     }
 }
