@@ -1,4 +1,5 @@
-//! The client against scripted servers and with TLS.
+//! The client against scripted servers and with TLS, and the examples in the manual.
 
+mod manual;
 mod retries;
 mod tls;

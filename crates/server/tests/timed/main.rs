@@ -2,6 +2,7 @@
 #![allow(clippy::await_holding_lock, reason = "each test keeps the others out, and has its own runtime")]
 
 mod disk;
+mod examples;
 mod failover;
 mod fairness;
 mod faults;
