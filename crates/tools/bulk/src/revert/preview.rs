@@ -1,5 +1,5 @@
 //! A plan and its outcome as printable lines. Values that may hold a Secret are left out.
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
 
 use kubernetes::{Decoded, printable_line, secrets};
@@ -10,6 +10,8 @@ use crate::{Action, Outcome, Plan, Result, Skip, Step, count_keys};
 /// Longer lines of a value are wrapped, so that the first difference is visible.
 const LINE_CHARS_MAX: usize = 120;
 const DIFFERENCE_LINES_MAX: usize = 40;
+/// A floating-point number keeps this many digits.
+const EXACT_DIGITS_MAX: usize = 15;
 const EXCERPT_BYTES_MAX: usize = 60;
 /// After this time, a difference may be longer than necessary.
 const DIFFERENCE_TIMEOUT: Duration = Duration::from_millis(200);
@@ -117,17 +119,32 @@ pub fn short_difference(present: &[u8], new: &[u8]) -> Vec<String> {
 fn value_difference(present: &[u8], written: &[u8], is_object: bool) -> Vec<String> {
     let mut old = readable(present);
     let mut new = readable(written);
-    if old == new {
-        if is_object {
-            return vec!["The values are encrypted, or differ only in managed fields or encoding.".into()];
-        }
-        // Parsing JSON drops white space and rounds long numbers.
+    if old == new && is_object {
+        return vec!["The values are encrypted, or differ only in managed fields or encoding.".into()];
+    }
+
+    // Parsing JSON drops white space and rounds long numbers.
+    if old == new || rounded_numbers(present) != rounded_numbers(written) {
         old = wrap(&golang::quote(present));
         new = wrap(&golang::quote(written));
     }
     let diff = TextDiff::configure().timeout(DIFFERENCE_TIMEOUT).diff_lines(old.as_str(), new.as_str());
     let text = diff.unified_diff().context_radius(2).to_string();
     text.lines().skip(1).map(|line| if line.starts_with('@') { "...".into() } else { line.into() }).collect()
+}
+
+/// Returns the runs of digits in a JSON value that do not survive its parsing.
+fn rounded_numbers(value: &[u8]) -> Vec<&str> {
+    let Ok(text) = str::from_utf8(value) else { return Vec::new() };
+    let Ok(content) = serde_json::from_str::<serde_json::Value>(text) else { return Vec::new() };
+
+    let parsed = content.to_string();
+    let kept: HashSet<&str> = long_numbers(&parsed).collect();
+    long_numbers(text).filter(|number| !kept.contains(number)).collect()
+}
+
+fn long_numbers(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|c: char| !c.is_ascii_digit() && c != '.').filter(|number| number.len() > EXACT_DIGITS_MAX)
 }
 
 fn indented(difference: &[String], limit: usize) -> Vec<String> {
