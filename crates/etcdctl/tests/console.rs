@@ -20,7 +20,7 @@ fn succeed(command: &mut Command) {
 
 /// Runs each file of tests against a new cluster of three members.
 fn click_through(etcd: &Path, product: &str) {
-    for file in ["freshness", "keys", "views", "safety", "editing", "overview"] {
+    for file in ["freshness", "keys", "views", "safety", "editing", "overview", "outage"] {
         let dir = tempfile::tempdir().unwrap();
         let mut setup = Setup::new(etcd, 3, &dir.path().join("cluster"));
         setup.flags.extend(["--bcrypt-cost=4".to_owned(), "--max-txn-ops=5000".to_owned()]);

@@ -188,6 +188,11 @@ pub(crate) struct Source {
 }
 
 impl Step {
+    /// Returns the key that this step renames, if it renames one.
+    pub fn old_name(&self) -> Option<&Bytes> {
+        self.source.as_ref().map(|source| &source.key)
+    }
+
     /// Returns whether Kubernetes sees the deletion of an object.
     pub(crate) fn removes(&self) -> bool {
         self.skip.is_none() && (self.action == Action::Delete || self.replaces)

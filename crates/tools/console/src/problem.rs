@@ -1,21 +1,27 @@
 //! Errors as the page shows them: what has happened, and what to do.
 use diagnosis::members::{is_unavailable, reason};
 use http::StatusCode;
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 
 pub type Result<T> = std::result::Result<T, Problem>;
 
 #[derive(Clone, Debug, Serialize)]
 pub struct Problem {
-    /// Callers distinguish `UNAUTHORIZED` for credentials that are refused, `FORBIDDEN`, `GONE` for a compacted revision
-    /// and `GATEWAY_TIMEOUT`.
-    #[serde(skip)]
+    /// Callers distinguish `UNAUTHORIZED` for credentials that are refused, `FORBIDDEN`, `GONE` for a compacted revision,
+    /// `NOT_FOUND` for a future one, and `GATEWAY_TIMEOUT`.
+    ///
+    /// The page only learns whether this is an outage, after which it repeats its reads.
+    #[serde(rename = "isOutage", serialize_with = "serialize_outage")]
     pub status: StatusCode,
     pub problem: String,
     pub advice: &'static str,
     /// Whether the page must ask for a name and a password.
     #[serde(rename = "needsLogin", skip_serializing_if = "std::ops::Not::not")]
     pub needs_login: bool,
+}
+
+fn serialize_outage<S: Serializer>(status: &StatusCode, out: S) -> std::result::Result<S::Ok, S::Error> {
+    out.serialize_bool(*status == StatusCode::GATEWAY_TIMEOUT)
 }
 
 impl Problem {
@@ -49,6 +55,17 @@ impl Problem {
             format!("The snapshot cannot be read: {cause}."),
             advice,
         )
+    }
+
+    /// Replaces the advice to look at the overview, which a shared console cannot show without a quorum.
+    pub fn with_advice_for_visitors(self) -> Problem {
+        let advice = "A shared console needs a member of its `--endpoints` and a quorum to check your login. \
+                      `etcdctl status` shows which members are down.";
+        if self.is_timeout() { Problem { advice, ..self } } else { self }
+    }
+
+    pub fn is_future_revision(&self) -> bool {
+        self.status == StatusCode::NOT_FOUND
     }
 
     pub fn is_compacted(&self) -> bool {

@@ -20,6 +20,10 @@ use crate::problem::{Problem, Result};
 use crate::source::{Cluster, Source};
 
 const ROOT: &str = "root";
+/// The common name that the manual gives to the certificate of a shared console.
+const CONSOLE: &str = "console";
+/// The longest common name that a certificate may have.
+const COMMON_NAME_CHARS_MAX: usize = 64;
 
 #[derive(Deserialize)]
 pub struct Request {
@@ -223,7 +227,54 @@ async fn warning(source: &Source, step: &Step) -> Result<Option<String>> {
 
     let roots = access.users.iter().filter(|(_, roles)| roles.iter().any(|role| role == ROOT));
     let lockout = lockout(step, &Vec::from_iter(roots.map(|(name, _)| name.as_str())));
-    Ok(lockout.or_else(|| consequence(step, &access.users)))
+    let warnings = [
+        lockout.or_else(|| consequence(step, &access.users)),
+        narrowing(step, &access.roles),
+        likely_mistake(step),
+    ];
+    let warnings = Vec::from_iter(warnings.into_iter().flatten());
+    Ok((!warnings.is_empty()).then(|| warnings.join(" ")))
+}
+
+/// Warns of a grant that takes something away, because it replaces the permission of the role for the same keys.
+fn narrowing(step: &Step, roles: &[(String, Vec<Permission>)]) -> Option<String> {
+    let Step::GrantPrefix { role: Name(role), prefix, access } = step else { return None };
+    let (_, permissions) = roles.iter().find(|(name, _)| name == role)?;
+    let (key, range_end) = range::prefix(&prefix.0);
+    let replaced = permissions.iter().find(|other| other.key == key && other.range_end == range_end)?;
+
+    let lost = match (replaced.perm_type(), access) {
+        (Type::Readwrite | Type::Write, Access::Read) => "write",
+        (Type::Readwrite | Type::Read, Access::Write) => "read",
+        _ => return None,
+    };
+    Some(format!(
+        "This replaces the permission of the role for this prefix, so it no longer lets users {lost} there."
+    ))
+}
+
+/// Warns of a name or a prefix that etcd accepts, but that is rarely meant.
+fn likely_mistake(step: &Step) -> Option<String> {
+    let text = match step {
+        Step::AddUser { user: Name(name), .. } if name == CONSOLE => {
+            "A shared console usually has a certificate with this name, and would get the permissions of this user. \
+             Choose another name."
+        }
+        Step::AddUser { user: Name(name), .. } | Step::AddRole { role: Name(name) }
+            if name.trim() != name =>
+        {
+            "This name begins or ends with white space, which counts as a part of it."
+        }
+        Step::AddUser { user: Name(name), .. } if name.chars().count() > COMMON_NAME_CHARS_MAX => {
+            "This name is too long for a certificate, and may be too long to log in to a shared console."
+        }
+        Step::GrantPrefix { prefix, .. } if prefix.0.contains(&b'*') => {
+            "The asterisk is no wildcard: only keys that contain it match. A prefix already covers all keys that \
+             begin with it."
+        }
+        _ => return None,
+    };
+    Some(text.to_owned())
 }
 
 /// Describes who gains or loses access by a step with a wide effect. `users` has each user with its roles.

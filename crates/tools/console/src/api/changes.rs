@@ -89,7 +89,7 @@ struct Watch<'a> {
 }
 
 impl<'a> Watch<'a> {
-    /// Watches the changes after a revision, or from now on if that is 0 or compacted.
+    /// Watches the changes after a revision, or from now on if that is 0, compacted, or lost in a restore.
     async fn start(source: &'a Source, prefix: Key, after: i64) -> Result<Watch<'a>> {
         let cluster = source.cluster()?;
         let ranges = source.readable(&prefix.0).await?;
@@ -100,7 +100,12 @@ impl<'a> Watch<'a> {
 
         let probe =
             RangeRequest { revision: after, keys_only: true, ..client::range::key(ranges[0].0.clone()) };
-        let can_resume = after > 0 && !source.range(probe).await.is_err_and(|problem| problem.is_compacted());
+        let can_resume = after > 0
+            && match source.range(probe).await {
+                Ok(_) => true,
+                Err(problem) if problem.is_timeout() => return Err(problem),
+                Err(problem) => !problem.is_compacted() && !problem.is_future_revision(),
+            };
         let revision = if can_resume { after } else { source.revision(&ranges[0].0).await? };
         let start_revision = revision.saturating_add(1);
 

@@ -33,7 +33,8 @@ pub fn id_text(id: i64) -> String {
 }
 
 pub fn parse_id(text: &str) -> Result<i64> {
-    let advice = "An ID is a hexadecimal number. To find the lease of a key, open that key under Keys.";
+    let advice =
+        "An ID is a hexadecimal or decimal number. To find the lease of a key, open that key under Keys.";
     golang::parse_int(text.trim(), 16)
         .map_err(|_| Problem::new(StatusCode::BAD_REQUEST, "This is not the ID of a lease.", advice))
 }
@@ -49,8 +50,22 @@ pub async fn list(source: &Source, request: ListRequest) -> Result<Value> {
 }
 
 pub async fn show(source: &Source, request: Request) -> Result<Value> {
-    let id = parse_id(&request.id)?;
-    Ok(json!({"lease": describe(source, id, request.offset, KEYS_MAX).await?, "pageSize": KEYS_MAX}))
+    // `etcdctl lease` prints IDs in hexadecimal, but JSON and client libraries print them in decimal.
+    let text = request.id.trim();
+    let decimal = text.parse::<i64>().ok().filter(|_| !text.starts_with('0'));
+    let ids = match parse_id(text) {
+        Ok(hexadecimal) => Vec::from_iter([hexadecimal].into_iter().chain(decimal)),
+        Err(problem) => vec![decimal.ok_or(problem)?],
+    };
+
+    let mut lease = Value::Null;
+    for id in ids {
+        lease = describe(source, id, request.offset, KEYS_MAX).await?;
+        if !lease.is_null() {
+            break;
+        }
+    }
+    Ok(json!({"lease": lease, "pageSize": KEYS_MAX}))
 }
 
 /// Returns `null` for a lease that has ended.

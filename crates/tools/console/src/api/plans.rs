@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use bulk::{Outcome, Plan, State, count_keys};
 use bytes::Bytes;
+use diagnosis::members::is_unavailable;
 use http::StatusCode;
 use serde::Deserialize;
 use serde_json::json;
@@ -17,6 +18,8 @@ use crate::source::{Cluster, Source};
 /// For all sessions of one user. Each plan holds its values.
 const PLANS_MAX: usize = 3;
 pub const LISTED_KEYS_MAX: usize = 100;
+const UNCONFIRMED: &str = "More keys may have been written, because the cluster has stopped responding. \
+                           A new preview shows what is left.";
 
 #[derive(Deserialize)]
 pub struct Confirmation {
@@ -92,6 +95,10 @@ pub async fn apply(source: &Source, Work { mut plan, report, vacated }: Work, ou
 
     let result = plan.apply(&cluster.client, &mut outcome, advance).await;
     let mut lines = report(&plan, &outcome, cluster);
+    let is_unconfirmed = matches!(&result, Err(bulk::Error::Cluster(error)) if is_unavailable(error));
+    if is_unconfirmed {
+        lines.push(UNCONFIRMED.to_owned());
+    }
     if let Some(folder) = vacated.filter(|_| result.is_ok())
         && let Ok(left @ 1..) = State::of_cluster(&cluster.client).count(client::range::prefix(&folder)).await
     {

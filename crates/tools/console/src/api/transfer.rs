@@ -91,7 +91,7 @@ async fn preview(
     }
     plan.preview_room(&cluster.client).await?;
 
-    let mut lines = lists(plan.steps.iter(), &differences(cluster, &plan, transfer).await?);
+    let mut lines = lists(plan.steps.iter(), |step| &step.key, &differences(cluster, &plan, transfer).await?);
     let writes = plan.writes().count();
     let rename = transfer.filter(|transfer| transfer.is_rename);
     if let Some(rename) = rename.filter(|_| writes > 0) {
@@ -149,12 +149,18 @@ fn note(text: &str) -> Vec<String> {
 }
 
 fn report(plan: &Plan, outcome: &Outcome, _: &Cluster) -> Vec<String> {
-    let skipped = lists(outcome.skipped.iter().map(|at| &plan.steps[*at]), &Differences::new());
+    // A key that was not renamed still has its old name.
+    let steps = outcome.skipped.iter().map(|at| &plan.steps[*at]);
+    let skipped = lists(steps, |step| step.old_name().unwrap_or(&step.key), &Differences::new());
     [format!("Wrote {}.", count_keys(outcome.written))].into_iter().chain(skipped).collect()
 }
 
 /// Lists keys by what happens to them.
-fn lists<'a>(steps: impl Iterator<Item = &'a Step>, differences: &Differences) -> Vec<String> {
+fn lists<'a>(
+    steps: impl Iterator<Item = &'a Step>,
+    name: fn(&Step) -> &Bytes,
+    differences: &Differences,
+) -> Vec<String> {
     let mut groups = BTreeMap::<(&str, Option<Skip>), Vec<&Step>>::new();
     for step in steps {
         let verb = match (step.skip, step.action) {
@@ -170,7 +176,7 @@ fn lists<'a>(steps: impl Iterator<Item = &'a Step>, differences: &Differences) -
         let reason = skip.map(|skip| format!(" ({})", explanation(skip))).unwrap_or_default();
         lines.push(format!("{verb} {}{reason}:", count_keys(steps.len())));
         for step in steps.iter().take(LISTED_KEYS_MAX) {
-            lines.push(format!("  {}", Key(step.key.clone())));
+            lines.push(format!("  {}", Key(name(step).clone())));
             lines.extend(differences.get(&step.key).into_iter().flatten().cloned());
         }
         if steps.len() > LISTED_KEYS_MAX {

@@ -114,7 +114,7 @@ impl Sessions {
                 if let Some(claim) = &claim {
                     self.attempts.borrow_mut().excuse(claim);
                 }
-                result
+                result.map_err(Problem::with_advice_for_visitors)
             }
         }
     }

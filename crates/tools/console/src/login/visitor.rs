@@ -278,9 +278,7 @@ impl Visitor {
         let result = self.ask_cluster().await;
         // A visitor can abort a call, and with it a check, which then must not count.
         self.checked.set(self.checked.get().max(Some(start)));
-        let advice = "A shared console needs a member of its `--endpoints` and a quorum to check your login. \
-                      `etcdctl status` shows which members are down.";
-        result.map_err(|problem| if problem.is_timeout() { Problem { advice, ..problem } } else { problem })
+        result.map_err(Problem::with_advice_for_visitors)
     }
 
     /// Fails unless authentication is on, and the password is still valid. Go etcd can keep a token valid after either has

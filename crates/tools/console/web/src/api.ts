@@ -6,6 +6,8 @@ export interface Problem {
   advice: string;
   /** A shared console has no session for this browser. */
   needsLogin?: boolean;
+  /** The cluster or the console does not respond, so the same call can succeed later. */
+  isOutage?: boolean;
 }
 
 export interface Finding extends Problem {

@@ -3,7 +3,7 @@ import { type JSX, render } from "preact";
 import { useEffect, useLayoutEffect, useState } from "preact/hooks";
 import type { Problem } from "./api";
 import { bindToUser, call, onLoginNeeded, takeToken } from "./lib/client";
-import { type Loaded, useCall } from "./lib/hooks";
+import { type Loaded, Logins, useCall } from "./lib/hooks";
 import { link, useRoute } from "./lib/route";
 import { ALL_RIGHTS, mayAdminister, mayChangeBelow, type Session } from "./lib/session";
 import { load, save } from "./lib/storage";
@@ -16,6 +16,7 @@ import { Load } from "./views/load";
 import { Login } from "./views/login";
 import { Overview } from "./views/overview";
 import { Space } from "./views/space";
+import { forgetMeasurements } from "./views/space/measurement";
 
 const VIEWS = [
   { id: "overview", title: "Overview", View: Overview },
@@ -33,7 +34,17 @@ function Mode(session: Session): JSX.Element {
   if (mayChangeBelow(session, "") || (session.mode === "writable" && !session.rights))
     return <Badge tone="warning">Writes allowed</Badge>;
   if (mayAdminister(session)) return <Badge tone="warning">Keys read-only</Badge>;
-  return <Badge>{session.mode === "snapshot" ? "Snapshot" : "Read-only"}</Badge>;
+  if (session.mode === "snapshot") return <Badge>Snapshot</Badge>;
+
+  const reason =
+    session.mode === "writable"
+      ? "This user may not change any key."
+      : "The console was started without --allow-writes.";
+  return (
+    <span title={reason}>
+      <Badge>Read-only</Badge>
+    </span>
+  );
 }
 
 function applyTheme(): void {
@@ -47,12 +58,12 @@ function switchTheme(): void {
   applyTheme();
 }
 
-/** Returns the session with the rights of its user, which are read again for each `view`. */
-function useSession(view: string): Loaded<Session> {
-  const settings = useCall("session", {});
+/** Returns the session with the rights of its user. Both are read again for each login, and the rights for each view. */
+function useSession(view: string, logins: number): Loaded<Session> {
+  const settings = useCall("session", {}, { epoch: logins });
   if (settings.data?.user) bindToUser(settings.data.user);
   const { data, problem, retry } = useCall("rights", settings.data ? {} : null, {
-    epoch: VIEWS.findIndex(({ id }) => id === view),
+    epoch: `${logins} ${view}`,
   });
   if (!settings.data) return settings;
   // A visitor's views depend on the rights. A console of one person must also work without a quorum.
@@ -75,7 +86,8 @@ async function logOut(): Promise<void> {
 
 function App(): JSX.Element {
   const { view, params } = useRoute();
-  const session = useSession(view);
+  const [logins, setLogins] = useState(0);
+  const session = useSession(view, logins);
   const offered = VIEWS.filter(({ id }) => isOffered(id, session.data));
   const { id, title, View } = VIEWS.find(({ id }) => id === view) ?? offered[0] ?? VIEWS[0];
   const [loginReason, setLoginReason] = useState<Problem>();
@@ -88,7 +100,9 @@ function App(): JSX.Element {
   // Nothing of one user stays on the page of another.
   const switchTo = (user: string | null): void => {
     if (user && user === data?.user) {
-      dispatchEvent(new Event("login"));
+      // The user may have lost permissions, so everything is read again. Only an unsaved edit stays.
+      forgetMeasurements();
+      setLogins((old) => old + 1);
       return setLoginReason(undefined);
     }
     setLoginReason({ problem: "The session has ended.", advice: "" });
@@ -130,7 +144,9 @@ function App(): JSX.Element {
       </header>
       <main>
         <h1 class="unseen">{title}</h1>
-        <Await loaded={session}>{(session) => <View params={params} session={session} />}</Await>
+        <Logins.Provider value={logins}>
+          <Await loaded={session}>{(session) => <View params={params} session={session} />}</Await>
+        </Logins.Provider>
       </main>
       {loginReason && <Login former={{ user: data?.user ?? "", reason: loginReason }} onDone={resume} />}
     </>

@@ -228,3 +228,24 @@ for (const [loss, command, cause] of [
     assert.doesNotMatch((await tab.texts("main"))[0], /ended the watch/);
   });
 }
+
+scenario("the review warns of a grant that takes away, and of likely mistakes", async (tab) => {
+  ctlAll("role add narrowed", "role grant-permission narrowed readwrite /narrowed/ --prefix");
+  await tab.open("access", ADMIN);
+  const grant = (prefix) => [
+    "Grant prefix to narrowed",
+    { "Prefix, or nothing for all keys": prefix, Permission: "read" },
+  ];
+  const addUser = (name) => ["Add user", { Name: name, Password: "pw", "Password again": "pw" }];
+  for (const [step, warning] of [
+    [grant("/narrowed/"), "no longer lets users write there"],
+    [grant("/team/*"), "The asterisk is no wildcard"],
+    [addUser("console"), "would get the permissions of this user"],
+    [addUser("joe "), "ends with white space"],
+    [addUser("j".repeat(300)), "too long for a certificate"],
+  ]) {
+    await review(tab, ...step, ".*");
+    await tab.shows(warning);
+    await tab.confirm("Cancel");
+  }
+});

@@ -1,6 +1,6 @@
 // Views follow the cluster or say that they are stale, and searches and values agree with what is stored.
 import assert from "node:assert/strict";
-import { CLUSTER, ctl, ctlAll, numbered, put, putAll, scenario, settings } from "./harness.js";
+import { CLUSTER, ctl, ctlAll, eventually, numbered, put, putAll, scenario, settings } from "./harness.js";
 
 const ROWS = "[role=treeitem]";
 const JSON_VALUE = '{"mode":"fast","id":12345678901234567890123}';
@@ -133,4 +133,9 @@ scenario("a shared console without its only endpoint shows the state as unknown"
 scenario("a shared console without a quorum shows the state as unknown", async (tab) => {
   await showsUnknownAfter(tab, () => settings.pids.slice(1).forEach((pid) => process.kill(pid, "SIGKILL")));
   await tab.audit();
+
+  await tab.page.context().clearCookies();
+  await tab.page.getByLabel("Password").fill("pw");
+  await tab.click("button", "Log in");
+  await eventually(async () => assert.match((await tab.texts("dialog.login"))[0], /etcdctl status shows/));
 });

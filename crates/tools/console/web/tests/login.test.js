@@ -363,6 +363,25 @@ scenario("a page keeps nothing of its user when another one logs in", async (tab
   assert.doesNotMatch(tab.page.url() + (await tab.page.content()), /secret|unsaved|no permission/);
 });
 
+scenario("a new login of the same user forgets what was read with lost permissions", async (tab) => {
+  addUser("max");
+  ctl("user", "grant-role", "max", "root");
+  await tab.open("space", SHARED);
+  await logInAs(tab, "max");
+  await tab.shows("/secret/");
+  await tab.shows("Measured at");
+
+  ctl("user", "revoke-role", "max", "root");
+  await tab.go("access");
+  await logInAs(tab, "max");
+  await tab.lists("dialog.login", []);
+  await tab.shows("Only your own user");
+  await tab.go("space");
+  await tab.lists("header nav a", ["Keys", "Space", ...leasesTab("--user=max:pw"), "Access"]);
+  await tab.shows(/Only the role root may read the whole database.*Measured at/);
+  assert.doesNotMatch(await tab.page.content(), /secret|Log in to continue/);
+});
+
 scenario("visitors log in as themselves, and keep an edit through a new login", async (tab) => {
   await tab.open("keys?key=/team/key", SHARED);
   await logInAs(tab, "ann", "wrong");
@@ -391,6 +410,8 @@ scenario("visitors log in as themselves, and keep an edit through a new login", 
   await tab.shows("Waiting for changes");
   await tab.page.evaluate(() => fetch("/api/logout", { method: "POST" }).then(() => {}));
   await logInAs(tab, "ann", "pw");
+  await tab.lists("dialog.login", []);
+  await tab.shows("Waiting for changes");
   put("/team/resumed", "v");
   await tab.lists("td.wide", ["resumed"]);
 

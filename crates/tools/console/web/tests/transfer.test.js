@@ -291,3 +291,58 @@ scenario("an open key follows its changes, and an edit outlasts a conflict", asy
   await tab.lists(".code", ["one mine"]);
   assert.equal(stored("/e"), "one\nmine\n");
 });
+
+scenario("the preview of an upload shows a change in a long number, beside another change", async (tab) => {
+  put("/n/json", '{"id":12345678901234567890124,"mode":"slow"}');
+  writeFileSync("number.jsonl", ctl("export", "/n/"));
+  put("/n/json", '{"id":12345678901234567890123,"mode":"fast"}');
+  await tab.open("keys?folder=/n/", WRITABLE);
+  await tab.click("button", "Upload");
+  await tab.page.getByLabel("File").setInputFiles("number.jsonl");
+  await tab.click("checkbox", OVERWRITE);
+  await tab.shows(/-.*12345678901234567890123.*\+.*12345678901234567890124/);
+});
+
+scenario("an upload is tried again with the corrected file", async (tab) => {
+  put("/fixed/key", "v");
+  const corrected = ctl("export", "/fixed/");
+  ctl("del", "/fixed/key");
+  writeFileSync("broken.jsonl", "no export");
+  await tab.open("keys?folder=/fixed/", WRITABLE);
+  await tab.click("button", "Upload");
+  await tab.page.getByLabel("File").setInputFiles("broken.jsonl");
+  await tab.shows("The file cannot be imported");
+
+  writeFileSync("broken.jsonl", corrected);
+  tab.page.on("filechooser", (chooser) => chooser.setFiles("broken.jsonl"));
+  await tab.confirm("Try again");
+  await tab.shows("1 to create");
+});
+
+scenario("a key that was not renamed is listed under the name that it has", async (tab) => {
+  put("/k/old", "v");
+  await tab.open("keys?key=/k/old", WRITABLE);
+  await tab.click("button", "Rename");
+  await preview(tab, "/k/new");
+  await tab.shows("1 to create");
+  put("/k/old", "changed");
+  await tab.confirm("Rename 1 key");
+  await tab.shows(/Wrote 0 keys\. Skip 1 key \(.*\): \/k\/old/);
+});
+
+scenario("an edit cannot be taken up again while it is being written", async (tab) => {
+  put("/slow", "v");
+  await tab.open("keys?key=/slow", WRITABLE);
+  await tab.click("button", "Edit");
+  await tab.page.locator(".cm-content:focus").waitFor();
+  await tab.page.keyboard.type("my ");
+  await tab.confirm("Review");
+
+  const held = Promise.withResolvers();
+  await tab.page.route("**/api/write", held.resolve);
+  await tab.confirm("Write");
+  const route = await held.promise;
+  assert(await tab.find("dialog").getByRole("button", { name: "Back" }).isDisabled());
+  await route.continue();
+  await tab.lists(".code", ["my v"]);
+});

@@ -1,5 +1,6 @@
 // Space, load, leases, users and roles, of a cluster and of its snapshot.
 import assert from "node:assert/strict";
+import { setTimeout as sleep } from "node:timers/promises";
 import { readFileSync, writeFileSync } from "node:fs";
 import { CLUSTER, ctl, eventually, grant, numbered, put, putAll, scenario, settings } from "./harness.js";
 
@@ -15,6 +16,13 @@ const lease = grant(7200);
 ["a", "b", "c", "d", "deleted", "detached"].forEach((name) => put(`/l/${name}`, "old", `--lease=${lease}`));
 ctl("del", "/l/deleted");
 put("/l/detached", "v");
+
+/** Checks that no table has to be scrolled sideways in a narrow window. */
+async function fitsPhone({ page }) {
+  await page.setViewportSize({ width: 360, height: 800 });
+  const hidden = (tables) => Math.max(...tables.map((table) => table.scrollWidth - table.clientWidth));
+  await eventually(async () => assert.equal(await page.$$eval(".scroll", hidden), 0));
+}
 
 scenario("space shows what is large and what is written", async (tab) => {
   await tab.open("space?by=size");
@@ -37,6 +45,16 @@ scenario("space shows what is large and what is written", async (tab) => {
   await tab.click("link", "Space");
   await tab.click("button", "Measure again");
   await tab.shows(/in 2,009 keys.*Measured at/);
+});
+
+scenario("the prefix that gets all writes is named, and not its keys", async (tab) => {
+  await tab.open("space?prefix=/busy/&by=live");
+  await tab.shows("Waiting for changes");
+  const keys = numbered(50, (n) => `/busy/jobs/${n}`);
+  putAll(keys);
+  await tab.shows("50 changes");
+  await tab.lists("td.wide", ["jobs/"]);
+  ctl("del", "/busy/", "--prefix");
 });
 
 scenario("space accounts for the whole file, with folders that have no live key", async (tab) => {
@@ -70,16 +88,42 @@ scenario("load names the busy prefix as text, and space has its quota", async (t
   await tab.lists(ROWS, [...SPACE, "/s/ 900 B of 1 kB (90 %) 400 B /*/"]);
 });
 
+scenario("load ranks a slow writer before the metrics that the overview has asked for", async (tab) => {
+  await tab.open("overview");
+  await tab.shows("3 of 3 members responding");
+  await tab.click("link", "Load");
+  let rounds = 0;
+  await eventually(async () => {
+    put("/slow/key", "v");
+    await sleep(2000);
+    assert(++rounds > 4, "the polling has not added up yet");
+    // Go etcd counts no keys for its methods, but a watch sees the writes.
+    const [table, first] =
+      settings.product === "Balsa" ? ["Methods", "KV/Put"] : ["Writes seen by a watch", "/slow/"];
+    const names = await tab.texts(`[aria-label="${table}"] td.wide`);
+    assert(
+      names.includes(first) && !names.slice(0, names.indexOf(first)).includes("/metrics"),
+      String(names),
+    );
+  });
+  await fitsPhone(tab);
+  ctl("del", "/slow/key");
+});
+
 scenario("leases have their time left and their keys", async (tab) => {
   await tab.open("keys?key=/l/a");
   await tab.click("link", lease);
   await tab.lists(ROWS, ["/l/a", "/l/b", "/l/c", "/l/d"]);
   await tab.click("link", "Leases");
   await tab.shows(new RegExp(`${lease} 1 h \\d+ min of 2 h /l/a /l/b /l/c and 1 more`));
+  await fitsPhone(tab);
   await tab.audit();
   await tab.find("searchbox").fill("1234");
   await tab.page.keyboard.press("Enter");
   await tab.shows("This lease has ended");
+
+  await tab.go(`leases?id=${BigInt(`0x${lease}`)}`);
+  await tab.lists("h2", [`Lease ${lease}`]);
 });
 
 scenario("users and roles have their permissions, and missing ones are explained", async (tab) => {

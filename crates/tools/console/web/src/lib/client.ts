@@ -9,11 +9,13 @@ const STOPPED: Problem = {
   problem: "The console does not respond.",
   advice:
     "Try again. If you have started it yourself, start `etcdctl console` again, and open the address that it prints.",
+  isOutage: true,
 };
 
 const CUT: Problem = {
   problem: "The connection to the console has ended early.",
   advice: "Try again. Keys that were written stay written.",
+  isOutage: true,
 };
 
 /** Moves the token from the address to the storage, so that links can be bookmarked and shared without it. */
@@ -71,6 +73,7 @@ function ofProxy({ ok, status, headers }: Response): Problem | undefined {
       status === 413
         ? "Raise its limit for requests to 16 MB."
         : "Check that the console runs, and try again.",
+    isOutage: status >= 500,
   };
 }
 

@@ -1,6 +1,6 @@
-// Hooks that load data. None of them returns the response to an earlier, different request.
-import type { RefObject } from "preact";
-import { useCallback, useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
+// Hooks that load data. None of them returns the response to a different request, or to an earlier login.
+import { createContext, type RefObject } from "preact";
+import { useCallback, useContext, useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import type { Calls, Problem, StreamRequest, Streams } from "../api";
 import { call, stream } from "./client";
 
@@ -10,6 +10,22 @@ const LATE_MS = 5000;
 const LIVE_PERIOD_MS = 2000;
 const FOLLOW_DELAY_MIN_MS = 1000;
 const FOLLOW_DELAY_MAX_MS = 60_000;
+const OUTAGE_PAUSE_MIN_MS = 1000;
+const OUTAGE_PAUSE_MAX_MS = 8000;
+
+/** The number of times that the user of this page has logged in again. */
+export const Logins = createContext(0);
+
+/** These calls can time out in a healthy cluster, so only a click repeats them. */
+const COSTLY_CALLS: (keyof Calls)[] = [
+  "compare",
+  "groups",
+  "versions",
+  "moment",
+  "preview",
+  "transfer",
+  "upload",
+];
 
 export interface Loaded<T> {
   /** The last response. It stays if a later attempt fails. */
@@ -24,41 +40,70 @@ export interface Loaded<T> {
 
 type Update<T> = (change: (old?: T) => T | undefined, problem?: Problem) => void;
 
-/**
- * Runs `load` whenever it or `epoch` changes, and aborts the previous run. `periodMs` is the time between its updates,
- * if it repeats them.
- */
+/** Data is loaded again when its epoch changes, and stays on the page meanwhile. */
+type Epoch = number | string;
+
+interface Timing {
+  epoch?: Epoch;
+  /** The time between the updates, if they repeat. */
+  periodMs?: number;
+  /** Whether the load writes, so that a new login must neither repeat it nor forget its outcome. */
+  isWrite?: boolean;
+}
+
+/** Runs `load` whenever it, the epoch or the login changes, and aborts the previous run. */
 function useLoader<T>(
   load: (signal: AbortSignal, update: Update<T>) => Promise<void>,
-  epoch = 0,
-  periodMs = 0,
+  { epoch = 0, periodMs = 0, isWrite = false }: Timing,
 ): Loaded<T> {
-  const [state, setState] = useState<Omit<Loaded<T>, "retry"> & { load?: unknown }>({});
+  const logins = useContext(Logins);
+  const login = isWrite ? 0 : logins;
+  const source = useMemo(() => ({ load, login }), [load, login]);
+  const [state, setState] = useState<Omit<Loaded<T>, "retry"> & { source?: unknown }>({});
   const [attempt, setAttempt] = useState(0);
   useEffect(() => {
     const abort = new AbortController();
-    const markStale = (): void => setState((old) => ({ ...(old.load === load && old), load, isStale: true }));
+    const markStale = (): void =>
+      setState((old) => ({ ...(old.source === source && old), source, isStale: true }));
     let timer = setTimeout(markStale, LATE_MS);
-    void load(abort.signal, (change, problem) => {
+    const update: Update<T> = (change, problem) => {
       if (abort.signal.aborted) return;
       clearTimeout(timer);
       if (periodMs) timer = setTimeout(markStale, periodMs + LATE_MS);
       setState((old) => {
-        const data = change(old.load === load ? old.data : undefined);
-        if (!problem) return { load, data, readAt: Date.now() / 1000 };
-        return { load, data, problem, readAt: old.readAt, isStale: true };
+        const data = change(old.source === source ? old.data : undefined);
+        if (!problem) return { source, data, readAt: Date.now() / 1000 };
+        return { source, data, problem, readAt: old.readAt, isStale: true };
       });
-    }).then(() => clearTimeout(timer));
+    };
+    void source.load(abort.signal, update).then(() => clearTimeout(timer));
     return () => {
       abort.abort();
       clearTimeout(timer);
     };
-  }, [load, epoch, periodMs, attempt]);
+  }, [source, epoch, periodMs, attempt]);
   const retry = (): void => {
     setState({});
     setAttempt(attempt + 1);
   };
-  return state.load === load ? { ...state, retry } : { retry };
+  return state.source === source ? { ...state, retry } : { retry };
+}
+
+/** Waits for a time, and then until the page is visible: hidden pages get no animation frames. */
+function sleep(ms: number): Promise<unknown> {
+  return new Promise((resolve) => setTimeout(() => requestAnimationFrame(resolve), ms));
+}
+
+/** Repeats `attempt` while it returns an outage. The pauses grow, because overload looks like an outage too. */
+async function outlastOutage(
+  signal: AbortSignal,
+  attempt: () => Promise<Problem | undefined>,
+): Promise<void> {
+  for (let pauseMs = OUTAGE_PAUSE_MIN_MS; !signal.aborted; pauseMs *= 2) {
+    const problem = await attempt();
+    if (!problem?.isOutage) return;
+    await sleep(Math.min(pauseMs, OUTAGE_PAUSE_MAX_MS));
+  }
 }
 
 /**
@@ -86,27 +131,54 @@ export function useDelayedEpoch(): [number, () => void] {
 export function useCall<N extends keyof Calls>(
   name: N,
   request: Calls[N][0] | null,
-  { intervalMs = 0, epoch = 0 }: { intervalMs?: number; epoch?: number } = {},
+  { intervalMs = 0, epoch = 0 }: { intervalMs?: number; epoch?: Epoch } = {},
 ): Loaded<Calls[N][1]> {
   const body = request && JSON.stringify(request);
   const load = useCallback(
     async (signal: AbortSignal, update: Update<Calls[N][1]>) => {
-      while (body && !signal.aborted) {
+      if (!body) return;
+      const attempt = async (): Promise<Problem | undefined> => {
         const { data, problem } = await call(name, JSON.parse(body) as Calls[N][0], signal);
         update((old) => (problem ? old : data), problem);
-        if (!intervalMs) return;
-        // Hidden pages get no animation frames.
-        await new Promise((resolve) => setTimeout(() => requestAnimationFrame(resolve), intervalMs));
+        return problem;
+      };
+
+      if (COSTLY_CALLS.includes(name)) return void (await attempt());
+      if (!intervalMs) return outlastOutage(signal, attempt);
+      while (!signal.aborted) {
+        await attempt();
+        await sleep(intervalMs);
       }
     },
     [name, body, intervalMs],
   );
-  return useLoader(load, epoch, intervalMs);
+  return useLoader(load, { epoch, periodMs: intervalMs });
 }
 
 /** Makes data stale while the poll that notices its changes fails or is late. */
 export function followedBy<T>(loaded: Loaded<T>, poll: Loaded<unknown>): Loaded<T> {
   return { ...loaded, problem: loaded.problem ?? poll.problem, isStale: loaded.isStale || poll.isStale };
+}
+
+/** Calls `onRecovery` when a poll succeeds after it has failed or was late. */
+export function useRecovery({ isStale, readAt }: Loaded<unknown>, onRecovery: () => void): void {
+  const wasStale = useRef(false);
+  useEffect(() => {
+    if (isStale) wasStale.current = true;
+    if (isStale || !readAt || !wasStale.current) return;
+    wasStale.current = false;
+    onRecovery();
+  }, [isStale, readAt, onRecovery]);
+}
+
+/** Calls `forget` when the user has logged in again. */
+export function useNewLogin(forget: () => void): void {
+  const logins = useContext(Logins);
+  const seen = useRef(logins);
+  useLayoutEffect(() => {
+    if (seen.current !== logins) forget();
+    seen.current = logins;
+  });
 }
 
 export interface Pages<N extends keyof Calls> extends Loaded<Calls[N][1][]> {
@@ -138,18 +210,24 @@ export function usePages<N extends keyof Calls>(
     [body, next],
   );
   const load = useCallback(
-    async (signal: AbortSignal, update: Update<Page[]>) => {
-      const pages: Page[] = [];
-      for (let request; pages.length < wanted.current.count && (request = requestAfter(pages));) {
-        const result = await call(name, request, signal);
-        if (result.problem) return update((old) => old, result.problem);
-        pages.push(result.data);
-      }
-      if (pages.length) update(() => pages);
-    },
+    (signal: AbortSignal, update: Update<Page[]>) =>
+      outlastOutage(signal, async () => {
+        const pages: Page[] = [];
+        for (let request; pages.length < wanted.current.count && (request = requestAfter(pages));) {
+          const result = await call(name, request, signal);
+          if (result.problem) {
+            update((old) => old, result.problem);
+            // Further pages can be a costly search.
+            return pages.length ? undefined : result.problem;
+          }
+          pages.push(result.data);
+        }
+        if (pages.length) update(() => pages);
+        return undefined;
+      }),
     [name, requestAfter],
   );
-  const loaded = useLoader(load, epoch);
+  const loaded = useLoader(load, { epoch });
 
   const [state, setState] = useState<{ pages: Page[]; problem?: Problem; isLoading?: boolean }>();
   const own = state?.pages[0] === loaded.data?.[0] ? state : undefined;
@@ -168,7 +246,7 @@ export function usePages<N extends keyof Calls>(
   return { ...loaded, data: pages, problem, isLoading: own?.isLoading ?? false, more };
 }
 
-/** The streams that pause in a hidden tab, each with what its request needs to go on after its last message. */
+/** The streams that pause in a hidden tab and in an outage, each with what its request needs to go on after its last message. */
 const RESUMES: { [N in keyof Streams]?: (last?: Streams[N]) => object } = {
   changes: (last) => ({ after: last?.revision, total: last?.total }),
   activity: () => ({}),
@@ -196,6 +274,7 @@ export function useStream<N extends keyof Streams>(
   const body = request && JSON.stringify(request);
   const running = useRef<AbortController>(null);
   const [isStopped, setStopped] = useState(false);
+  const isWrite = name === "apply";
   const load = useCallback(
     async (signal: AbortSignal, update: Update<Streams[N]>) => {
       if (!body) return;
@@ -204,34 +283,48 @@ export function useStream<N extends keyof Streams>(
       const either = AbortSignal.any([signal, running.current.signal]);
       const resume = RESUMES[name];
       let last: Streams[N] | undefined;
-      for (;;) {
-        const pause = new AbortController();
-        let needsLogin: boolean | undefined;
-        if (resume) {
-          await whenHidden(false, either);
-          void whenHidden(true, either).then(() => pause.abort());
+      await outlastOutage(either, async () => {
+        for (;;) {
+          const pause = new AbortController();
+          if (resume) {
+            await whenHidden(false, either);
+            void whenHidden(true, either).then(() => pause.abort());
+          }
+
+          let failure: Problem | undefined;
+          const request = { ...(JSON.parse(body) as object), ...resume?.(last) };
+          await stream(name, request, AbortSignal.any([either, pause.signal]), ({ data, problem }) => {
+            last = data ?? last;
+            failure = problem;
+            update((old) => (old && data && merge ? merge(old, data) : (data ?? old)), problem);
+          });
+
+          // A stream that cannot resume would deliver its first messages twice.
+          const mayRepeat = resume !== undefined || (!isWrite && last === undefined);
+          if (!pause.signal.aborted) return mayRepeat ? failure : undefined;
         }
-        const request = { ...(JSON.parse(body) as object), ...resume?.(last) };
-        await stream(name, request, AbortSignal.any([either, pause.signal]), ({ data, problem }) => {
-          last = data ?? last;
-          needsLogin = problem?.needsLogin;
-          update((old) => (old && data && merge ? merge(old, data) : (data ?? old)), problem);
-        });
-        if (resume && needsLogin) {
-          await new Promise((resolve) => addEventListener("login", resolve, { once: true, signal: either }));
-        } else if (!pause.signal.aborted) return;
-      }
+      });
     },
-    [name, body, merge],
+    [name, body, merge, isWrite],
   );
   const stop = (): void => {
     running.current?.abort();
     setStopped(true);
   };
   const isLive = name in RESUMES;
-  const loaded = useLoader(load, 0, isLive ? LIVE_PERIOD_MS : 0);
+  const loaded = useLoader(load, { periodMs: isLive ? LIVE_PERIOD_MS : 0, isWrite });
   // Other streams report their progress, which a failure does not outdate.
   return { ...loaded, isStale: isLive && loaded.isStale, stop, isStopped };
+}
+
+/** Returns the whole seconds since `time`, which is in seconds since 1970, and renders again each second. */
+export function useSecondsSince(time = 0): number {
+  const [now, setNow] = useState(0);
+  useEffect(() => {
+    const timer = setInterval(() => setNow(Date.now() / 1000), 1000);
+    return () => clearInterval(timer);
+  }, []);
+  return Math.max(0, Math.floor(now - time));
 }
 
 /** Lets the browser ask before it closes the page. */

@@ -48,7 +48,7 @@ export function Dialog({
   );
 }
 
-interface ConfirmProps extends Partial<Parent> {
+interface ConfirmProps {
   verb: string;
   tone: Tone;
   send: () => Promise<Result<unknown>>;
@@ -56,9 +56,11 @@ interface ConfirmProps extends Partial<Parent> {
   retry?: () => void;
   onDone: () => void;
   onCancel: () => void;
+  /** Returns to the form that came before. */
+  onBack?: () => void;
 }
 
-export function Confirm({ verb, tone, send, retry, onDone, onCancel, children }: ConfirmProps): JSX.Element {
+export function Confirm({ verb, tone, send, retry, onDone, onCancel, onBack }: ConfirmProps): JSX.Element {
   const [state, setState] = useState<{ isBusy?: boolean; problem?: Problem }>({});
   const buttons = useRef<HTMLDivElement>(null);
   useLayoutEffect(() => buttons.current?.querySelector("button")?.focus(), []);
@@ -74,7 +76,11 @@ export function Confirm({ verb, tone, send, retry, onDone, onCancel, children }:
     <>
       {state.problem && <Notice problem={state.problem} retry={retry} />}
       <div ref={buttons} class="actions">
-        {children}
+        {onBack && (
+          <button disabled={state.isBusy} onClick={onBack}>
+            Back
+          </button>
+        )}
         <button name="cancel" disabled={state.isBusy} onClick={onCancel}>
           Cancel
         </button>

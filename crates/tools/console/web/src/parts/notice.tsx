@@ -1,13 +1,25 @@
 // Problems, shown in the place of what is missing.
 import type { ComponentChildren, JSX } from "preact";
+import { useLayoutEffect, useRef } from "preact/hooks";
 import type { Problem } from "../api";
 import { clock, instant } from "../lib/format";
 import type { Loaded } from "../lib/hooks";
 import { Prose } from "./basics";
 
 export function Notice({ problem, retry }: { problem: Problem; retry?: () => void }): JSX.Element {
+  const ref = useRef<HTMLDivElement>(null);
+  useLayoutEffect(() => {
+    const notice = ref.current;
+    // The keyboard would start again at the top of the page if the button took the focus with it.
+    return () => {
+      const place = notice?.parentElement;
+      if (!place || !notice.contains(document.activeElement)) return;
+      place.tabIndex = -1;
+      place.focus();
+    };
+  }, []);
   return (
-    <div class="notice critical" role="alert">
+    <div ref={ref} class="notice critical" role="alert">
       <p>
         <strong>{problem.problem}</strong> <Prose text={problem.advice} />
       </p>
@@ -16,7 +28,7 @@ export function Notice({ problem, retry }: { problem: Problem; retry?: () => voi
   );
 }
 
-type Age = Pick<Loaded<unknown>, "readAt" | "isStale">;
+export type Age = Pick<Loaded<unknown>, "readAt" | "isStale">;
 
 /** Warns of stale data. The elements after it lose their colours. */
 export function Stale({ readAt = 0, isStale }: Age): JSX.Element | null {

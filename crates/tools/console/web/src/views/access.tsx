@@ -27,16 +27,18 @@ export function Access({ session }: ViewProps): JSX.Element {
     setEpoch(epoch + 1);
   };
   return (
-    <Await loaded={loaded}>
-      {(state) => (
-        <div class="access">
-          <Summary {...state} readAt={loaded.readAt} />
-          <Users {...state} open={open} />
-          <Roles {...state} open={open} />
-          {step && <StepDialog step={step} roles={grantable(state)} onClose={close} />}
-        </div>
-      )}
-    </Await>
+    <>
+      <Await loaded={loaded}>
+        {(state) => (
+          <div class="access">
+            <Summary {...state} readAt={loaded.readAt} />
+            <Users {...state} open={open} />
+            <Roles {...state} open={open} />
+          </div>
+        )}
+      </Await>
+      {step && <StepDialog step={step} roles={loaded.data && grantable(loaded.data)} onClose={close} />}
+    </>
   );
 }
 

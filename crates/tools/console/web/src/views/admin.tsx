@@ -104,9 +104,8 @@ export function StepDialog({ step: first, roles = [], onClose }: Props): JSX.Ele
                   send={() => call("executeStep", { ...step, password: needsPassword ? password : "" })}
                   onDone={() => onClose(true)}
                   onCancel={cancel}
-                >
-                  {asks && <button onClick={() => setReady(false)}>Back</button>}
-                </Confirm>
+                  onBack={asks ? () => setReady(false) : undefined}
+                />
               </>
             )}
           </Await>

@@ -56,7 +56,7 @@ function List({ offset, intervalMs, timeTitle }: Props): JSX.Element {
                     <td>
                       <TimeLeft {...lease} />
                     </td>
-                    <td class="wide">
+                    <td class="wide attached">
                       {lease.keys.map((key) => (
                         <div key={key}>
                           <a class="data" href={link("keys", { key })}>
@@ -101,7 +101,7 @@ function Single({
   };
   return (
     <Card
-      title={`Lease ${id}`}
+      title={`Lease ${lease?.id ?? id}`}
       tools={
         <>
           {mayRevoke && lease && <StepButton step={{ action: "revokeLease", id: lease.id }} open={setStep} />}

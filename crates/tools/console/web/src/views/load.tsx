@@ -8,9 +8,11 @@ import { Card, Choice, Empty, Table } from "../parts/basics";
 import { Await } from "../parts/notice";
 
 const ROWS_MAX = 10;
-/** The weight of about 40 small requests per second. */
-const POLLING_WEIGHT_MAX = 160_000;
+/** Upper bounds of the console's own polling, per second. Most of its bytes are the metrics for the overview. */
+const POLLING_REQUESTS_MAX = 40;
+const POLLING_BYTES_MAX = 1_000_000;
 const COLUMNS = ["Requests", "Errors", "Delayed", "Received", "Sent", "Keys", "Events", "Mean", "Longest"];
+const NONE = "–";
 const ORDERS = [
   { id: "weight", title: "Weight", value: weightAfterPolling },
   { id: "requests", title: "Requests", value: (rates: Rates) => rates.requests },
@@ -20,9 +22,11 @@ const ORDERS = [
 ] as const;
 
 /** Ranks light traffic that touches no keys last, because the console's own polling would outweigh a slow writer. */
-function weightAfterPolling({ weight, keys, events, errors, delayed }: Rates): number {
-  const isPolling = !keys && !events && !errors && !delayed && weight < POLLING_WEIGHT_MAX;
-  return isPolling ? weight - POLLING_WEIGHT_MAX : weight;
+function weightAfterPolling({ weight, requests, sent_bytes, keys, events, errors, delayed }: Rates): number {
+  const isLight = requests < POLLING_REQUESTS_MAX && sent_bytes < POLLING_BYTES_MAX;
+  const isPolling = isLight && !keys && !events && !errors && !delayed;
+  // The negative values keep their order among themselves.
+  return isPolling ? -1 / (1 + weight) : weight;
 }
 
 export function Load({ params: { by }, session }: ViewProps): JSX.Element {
@@ -77,7 +81,7 @@ function Rows({ title, kind, rows }: { title: string; kind: string; rows: LoadRo
               )}
             </td>
             {cells(row).map((cell, at) => (
-              <td key={at} class="measure">
+              <td key={at} class={cell === NONE ? "measure none" : "measure"} data-title={COLUMNS[at]}>
                 {cell}
               </td>
             ))}
@@ -90,7 +94,7 @@ function Rows({ title, kind, rows }: { title: string; kind: string; rows: LoadRo
 
 function cells({ per_second: rates, counts }: LoadRow): string[] {
   const show = (format: (value: number) => string, ...values: number[]): string[] =>
-    values.map((value) => (value ? format(value) : "–"));
+    values.map((value) => (value ? format(value) : NONE));
   return [
     ...show(rate, rates.requests, rates.errors, rates.delayed),
     ...show((bytes) => `${size(bytes)}/s`, rates.received_bytes, rates.sent_bytes),

@@ -3,7 +3,7 @@ import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import type { Change, Streams } from "../../api";
 import { count, relative, size } from "../../lib/format";
-import { useStream } from "../../lib/hooks";
+import { useNewLogin, useStream } from "../../lib/hooks";
 import { link } from "../../lib/route";
 import { mayRead, type Session } from "../../lib/session";
 import { Badge, Empty, type Parent, Path, Table } from "../../parts/basics";
@@ -36,6 +36,7 @@ export function Changes({
 }: Parent & { folder: string; prefix: string; session: Session; onKeysChanged: () => void }): JSX.Element {
   const loaded = useStream("changes", { prefix: folder }, merge);
   const [paused, setPaused] = useState<Batch>();
+  useNewLogin(() => setPaused(undefined));
   const lastCreationOrDeletion = loaded.data?.events.find(({ version }) => version <= 1)?.revision;
   useEffect(() => {
     if (lastCreationOrDeletion && !paused) onKeysChanged();
@@ -67,7 +68,8 @@ export function Changes({
       <div class="bar folder">{children}</div>
       {loaded.data?.hasGap && (
         <p class="notice note">
-          The history was compacted while this tab was hidden, so changes of that time may be missing.
+          The history was compacted or replaced while this view had paused, so changes of that time may be
+          missing.
         </p>
       )}
       <Await loaded={{ ...loaded, data: paused ?? loaded.data }}>

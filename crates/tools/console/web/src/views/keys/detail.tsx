@@ -3,7 +3,7 @@ import type { JSX } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import type { Value } from "../../api";
 import { size, whole } from "../../lib/format";
-import { followedBy, useCall } from "../../lib/hooks";
+import { followedBy, useCall, useNewLogin, useRecovery } from "../../lib/hooks";
 import { integer, link, type ViewProps } from "../../lib/route";
 import { mayChange } from "../../lib/session";
 import { Choice, Empty, Path } from "../../parts/basics";
@@ -31,6 +31,7 @@ export function Detail({ name, params, session, epoch, refresh, onKeysChanged }:
   const revision = integer(params.revision ?? params.at);
   const timeline = revision && integer(params.timeline);
   const [reveal, setReveal] = useState(false);
+  useNewLogin(() => setReveal(false));
   // A dialog keeps the version that the user has seen.
   const [dialog, setDialog] = useState<{ Dialog: typeof Deletion; value: Value }>();
   const [reloads, setReloads] = useState(0);
@@ -41,6 +42,8 @@ export function Detail({ name, params, session, epoch, refresh, onKeysChanged }:
   const isFollowed = tab === "value" && !revision && session.mode !== "snapshot";
   const isPolled = isFollowed || (tab === "history" && session.mode !== "snapshot");
   const latest = useCall("revision", isPolled ? { key: name } : null, { intervalMs: FOLLOW_INTERVAL_MS });
+  // After a restore, the key can have the same revision and another value.
+  useRecovery(latest, () => setReloads((old) => old + 1));
   const exists = latest.data === undefined ? undefined : latest.data > 0;
   const existed = useRef(true);
   useEffect(() => {
@@ -73,7 +76,12 @@ export function Detail({ name, params, session, epoch, refresh, onKeysChanged }:
         <h2 title={name}>
           <Path path={name} href={folderHref} />
         </h2>
-        {value && <Restore target={{ ...target, revision, timeline }} session={session} refresh={refresh} />}
+        <Restore
+          target={{ ...target, revision, timeline }}
+          exists={Boolean(value)}
+          session={session}
+          refresh={refresh}
+        />
         {isFollowed && (
           <TransferActions target={target} exists={Boolean(value)} session={session} refresh={refresh} />
         )}

@@ -5,7 +5,7 @@ import type { Moment, Streams } from "../../api";
 import { call, type Result, stream } from "../../lib/client";
 import { saveFile } from "../../lib/download";
 import { count, segments } from "../../lib/format";
-import { useCall } from "../../lib/hooks";
+import { useCall, useNewLogin } from "../../lib/hooks";
 import { mayChange, mayChangeBelow, mayRead, type Session } from "../../lib/session";
 import { Prose } from "../../parts/basics";
 import { Confirm, Dialog } from "../../parts/dialog";
@@ -60,6 +60,7 @@ function fileName(folder: string): string {
 function Download({ folder, moment: { revision, timeline }, onClose }: Props): JSX.Element {
   // Each new object starts the download again.
   const [attempt, setAttempt] = useState({ reveal: false });
+  useNewLogin(onClose);
   const [result, setResult] = useState<Result<Streams["export"]>>();
   const [isSaved, setSaved] = useState(false);
   const parts = useRef<Blob[]>([]);

@@ -3,7 +3,7 @@ import type { JSX } from "preact";
 import { useEffect } from "preact/hooks";
 import type { Calls, Logged, Version } from "../../api";
 import { instant, size } from "../../lib/format";
-import { followedBy, type Loaded, useCall, useDelayedEpoch, usePages } from "../../lib/hooks";
+import { followedBy, type Loaded, useCall, useDelayedEpoch, usePages, useRecovery } from "../../lib/hooks";
 import { integer, link } from "../../lib/route";
 import { Badge, Table } from "../../parts/basics";
 import { Await, Notice } from "../../parts/notice";
@@ -59,6 +59,7 @@ export function History({ name: key, epoch, latest, hasBackup, ...viewer }: Prop
   useEffect(() => {
     if (isOutdated && hasOnePage) reload();
   }, [isOutdated, hasOnePage, latest.data, reload]);
+  useRecovery(latest, () => hasOnePage && reload());
   const logged = useCall("versions", hasBackup ? { key } : null, { epoch });
   const versions = merge(stored, logged.data ?? []);
   const last = pages.data?.at(-1);

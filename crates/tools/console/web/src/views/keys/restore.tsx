@@ -11,10 +11,13 @@ import { PlanDialog } from "./plan";
 /** A button, if the target is in the past and the user may change it. */
 export function Restore({
   target,
+  exists = true,
   session,
   refresh,
 }: {
   target: RestoreTarget;
+  /** Without it, only a dialog that is open stays. */
+  exists?: boolean;
   session: Session;
   refresh: () => void;
 }): JSX.Element | null {
@@ -27,7 +30,7 @@ export function Restore({
     return null;
   return (
     <>
-      <button onClick={() => setChosen(target)}>Restore</button>
+      {exists && <button onClick={() => setChosen(target)}>Restore</button>}
       {chosen && <Steps target={chosen} onClose={close} />}
     </>
   );

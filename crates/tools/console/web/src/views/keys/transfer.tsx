@@ -101,16 +101,25 @@ export function Upload({ onClose }: { onClose: () => void }): JSX.Element {
   const { file, problem } = chosen;
   const preview = useCall("upload", file === undefined ? null : { file, overwrite });
   const source = useRef<File>(null);
-  const choose = async (input: HTMLInputElement): Promise<void> => {
-    const picked = input.files?.[0];
-    if (!picked) return;
-    // Chromium reports no change if the input already has the chosen path.
-    input.value = "";
+  const picker = useRef<HTMLInputElement>(null);
+  /** Returns whether the file could be read. */
+  const load = async (picked: File): Promise<boolean> => {
     source.current = picked;
     setChosen({});
     const result = await read(picked);
     // A small file can overtake a large one that was chosen before it.
     if (picked === source.current) setChosen(result);
+    return !result.problem;
+  };
+  const choose = (input: HTMLInputElement): void => {
+    const picked = input.files?.[0];
+    // Chromium reports no change if the input already has the chosen path.
+    input.value = "";
+    if (picked) void load(picked);
+  };
+  // Chromium only reads a corrected file after it has been chosen again.
+  const loadAgain = async (): Promise<void> => {
+    if (source.current && !(await load(source.current))) picker.current?.click();
   };
   // Browsers either refuse to read a file that has changed, or return its new contents.
   const isUnchanged = async (): Promise<boolean> => {
@@ -124,13 +133,13 @@ export function Upload({ onClose }: { onClose: () => void }): JSX.Element {
       subject={source.current?.name}
       verb="Write"
       verify={isUnchanged}
-      preview={file === undefined ? undefined : preview}
+      preview={file === undefined ? undefined : { ...preview, retry: () => void loadAgain() }}
       onClose={onClose}
     >
       <p class="muted">
         <Prose text="Choose a file from “Download”, `etcdctl export` or `etcdctl get -w json`. The keys keep the names that they have in it." />
       </p>
-      <input type="file" aria-label="File" onChange={(event) => void choose(event.currentTarget)} />
+      <input ref={picker} type="file" aria-label="File" onChange={(event) => choose(event.currentTarget)} />
       <Overwrite isOn={overwrite} set={setOverwrite} />
       {problem && <Notice problem={problem} />}
     </PlanDialog>

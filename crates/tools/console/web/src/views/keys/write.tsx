@@ -18,6 +18,11 @@ const BAD_HEX: Problem = {
   advice: "Write each byte as two digits, such as `0a`.",
 };
 
+const REPLACED: Problem = {
+  problem: "Nothing was written, because the key has another value in the same revision.",
+  advice: "This happens after a restore. Look at the present value first.",
+};
+
 interface Props {
   name: string;
   /** The version to replace. Without it, the key is created. */
@@ -34,7 +39,22 @@ export function Bypass(): JSX.Element {
   );
 }
 
+function readPresent(key: string, seen?: Value | null): Promise<Result<Value | null>> {
+  return call("value", { key, revision: 0, timeline: 0, reveal: Boolean(seen?.isSecret && seen.content) });
+}
+
+/** A write only compares the revision, which a restore can give to another value. */
+function isReplaced(seen: Value, present: Value | null): present is Value {
+  return present?.revision === seen.revision && present.content?.base64 !== seen.content?.base64;
+}
+
 export function Deletion({ name, value, onClose }: Props & { value: Value }): JSX.Element {
+  const send = async (): Promise<Result<unknown>> => {
+    const { data: present, problem } = await readPresent(name, value);
+    if (problem) return { problem };
+    if (isReplaced(value, present)) return { problem: REPLACED };
+    return call("write", { key: name, revision: value.revision, change: "delete" });
+  };
   return (
     <Dialog title="Delete this key?" onClose={onClose}>
       <p class="data">{name}</p>
@@ -43,7 +63,7 @@ export function Deletion({ name, value, onClose }: Props & { value: Value }): JS
       <Confirm
         verb="Delete"
         tone="critical"
-        send={() => call("write", { key: name, revision: value.revision, change: "delete" })}
+        send={send}
         onDone={() => onClose(name)}
         onCancel={() => onClose()}
       />
@@ -89,9 +109,19 @@ export function Editor({ name, value, onClose }: Props): JSX.Element {
     setBytes(fromDraft(draft));
   };
   const write = async (bytes: Uint8Array): Promise<Result<unknown>> => {
+    if (replaced) {
+      const { data: present, problem } = await readPresent(key, replaced);
+      if (problem) return { problem };
+      if (isReplaced(replaced, present)) {
+        if (present.content) setNewer(present);
+        return { problem: REPLACED };
+      }
+    }
+
     const result = await call("write", { key, revision, change: { put: toBase64(bytes) } });
     if (!result.problem || !value) return result;
-    const { data } = await call("value", { key, revision: 0, timeline: 0, reveal: value.isSecret });
+
+    const { data } = await readPresent(key, value);
     const isComparable = data !== undefined && data?.content !== null;
     if (isComparable && (data?.revision ?? 0) !== revision) setNewer(data);
     return result;
@@ -118,9 +148,8 @@ export function Editor({ name, value, onClose }: Props): JSX.Element {
             send={() => write(bytes)}
             onDone={() => onClose(key)}
             onCancel={cancel}
-          >
-            <button onClick={() => setBytes(undefined)}>Back</button>
-          </Confirm>
+            onBack={() => setBytes(undefined)}
+          />
         </>
       )}
       {/* The editor stays during the review, so that it keeps its cursor and the steps to undo. */}

@@ -2,10 +2,10 @@
 import type { JSX } from "preact";
 import type { Backup, ClusterState, Latency, Rate } from "../../api";
 import { count, duration, latency, percent, rate, size, whole } from "../../lib/format";
-import { useCall } from "../../lib/hooks";
+import { useCall, useSecondsSince } from "../../lib/hooks";
 import type { ViewProps } from "../../lib/route";
 import { Prose, Stat, type Tone } from "../../parts/basics";
-import { Await } from "../../parts/notice";
+import { type Age, Await } from "../../parts/notice";
 import { Plot, type Series } from "../../parts/plot";
 import { Findings } from "./findings";
 import { Members } from "./members";
@@ -23,7 +23,7 @@ export function Overview({ session }: ViewProps): JSX.Element {
           <Snapshot state={state} />
         ) : (
           <>
-            <Summary {...state} isStale={loaded.isStale} />
+            <Summary {...state} isStale={loaded.isStale} readAt={loaded.readAt} />
             <Findings findings={state.findings} isStale={loaded.isStale || areFindingsDoubtful(state)} />
             <Members
               members={state.members}
@@ -51,7 +51,8 @@ function health({ age, members, findings, areFindingsStale }: ClusterState): [st
   return worst && hasLeader && age <= SAMPLE_AGE_MAX_S ? ["Healthy", "good"] : ["Unknown", "plain"];
 }
 
-function Summary({ isStale, ...state }: ClusterState & { isStale?: boolean }): JSX.Element {
+function Summary({ isStale, readAt, ...state }: ClusterState & Age): JSX.Element {
+  const age = state.age + useSecondsSince(readAt);
   if (isStale) {
     return (
       <dl class="stats">
@@ -62,7 +63,7 @@ function Summary({ isStale, ...state }: ClusterState & { isStale?: boolean }): J
     );
   }
 
-  const { age, members, backup } = state;
+  const { members, backup } = state;
   const up = members.flatMap(({ name, status }) => (status ? [{ name, ...status }] : []));
   // A leader that is cut off does not know that the others have a new one.
   const [leader] = up.filter(({ role }) => role === "leader").sort((a, b) => b.term - a.term);
@@ -71,8 +72,7 @@ function Summary({ isStale, ...state }: ClusterState & { isStale?: boolean }): J
   return (
     <dl class="stats">
       <Stat label="Cluster" value={verdict} tone={tone}>
-        {up.length} of {count(members.length, "member")} responding
-        {age > SAMPLE_AGE_MAX_S && ` ${duration(age)} ago`}
+        {up.length} of {count(members.length, "member")} responding {duration(age)} ago
       </Stat>
       <Stat label="Leader" value={leader?.name ?? "–"}>
         {leader ? `Term ${whole(leader.term)}, revision ${leader.revision}` : "No leader responds"}

@@ -1,8 +1,9 @@
 // Which prefixes fill the database, and which are written most.
 import type { JSX } from "preact";
+import { useContext } from "preact/hooks";
 import type { Usage } from "../../api";
 import { clock, count, duration, percent, rate, size, whole } from "../../lib/format";
-import { useStream } from "../../lib/hooks";
+import { Logins, useStream } from "../../lib/hooks";
 import { link, type ViewProps } from "../../lib/route";
 import { Choice, Empty, Meter, Path, Table } from "../../parts/basics";
 import { Await } from "../../parts/notice";
@@ -56,6 +57,7 @@ export function Space(props: ViewProps): JSX.Element {
 }
 
 function Prefixes({ params: { prefix = "", by }, session }: ViewProps): JSX.Element {
+  const login = useContext(Logins);
   const mode = MODES.find(({ id }) => id === by) ?? MODES[0];
   const options = MODES.map(({ id, title }): [string, string] => [id, title]);
   if (session.mode !== "snapshot") options.push(["live", "Writes now"]);
@@ -87,7 +89,7 @@ function Prefixes({ params: { prefix = "", by }, session }: ViewProps): JSX.Elem
       {by === "live" ? (
         <Activity prefix={prefix} href={href} />
       ) : (
-        <Stored key={prefix} prefix={prefix} href={href} mode={mode} />
+        <Stored key={`${login} ${prefix}`} prefix={prefix} href={href} mode={mode} />
       )}
     </section>
   );

@@ -5,6 +5,8 @@ import { count, relative } from "../../lib/format";
 const SHARES_MAX = 40;
 /** A folder with more of its parent is replaced by its content, which says more. */
 const DOMINANT = 0.9;
+/** If no part has this much of its folder, the name of the folder says more than those of the parts. */
+const PROMINENT = 0.1;
 
 export interface Share {
   /** Missing for the sum of all that is too small to be shown. */
@@ -18,7 +20,9 @@ function parts(node: Usage, measure: Measure): Usage[] {
   return node.children.flatMap((child) => {
     const isDominant = child[measure] > node[measure] * DOMINANT;
     const inner = isDominant ? parts(child, measure) : [];
-    return sum(largest(child, inner, measure)) > child[measure] / 2 ? inner : [child];
+    const coversMost = sum(largest(child, inner, measure)) > child[measure] / 2;
+    const saysMore = inner.some((part) => part[measure] >= child[measure] * PROMINENT);
+    return coversMost && saysMore ? inner : [child];
   });
 }
 
