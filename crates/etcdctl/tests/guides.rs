@@ -10,7 +10,12 @@ fn check(document: &str) {
     cluster::external::require_program("jq");
     let etcdctl = Path::new(env!("CARGO_BIN_EXE_etcdctl"));
     let dir = tempfile::tempdir().expect("a directory");
-    guide::check(document, &[("etcd", &reference::balsa(etcdctl)), ("etcdctl", etcdctl)], dir.path());
+    let tools = [
+        ("etcd", &*reference::balsa(etcdctl)),
+        ("etcdctl", etcdctl),
+        ("etcdutl", &reference::etcdutl(etcdctl)),
+    ];
+    guide::check(document, &tools, dir.path());
 }
 
 #[test]
@@ -41,4 +46,29 @@ fn commands_of_the_migration_guide_work_as_written() {
 #[ignore = "external: jq, user namespaces"]
 fn commands_of_the_tutorial_work_as_written() {
     check(include_str!("../../../docs/tutorial.md"));
+}
+
+/// Starts a member with the keys that the examples of the manual assume.
+const MEMBER_WITH_KEYS: &str = "```sh
+etcd 2> etcd.log &
+until etcdctl endpoint health; do sleep 1; done
+etcdctl put app/color blue; etcdctl put app/db/host db1; etcdctl put app/size 3
+```
+
+";
+
+#[test]
+#[ignore = "external: jq, user namespaces"]
+fn pages_on_installation_and_tools_show_real_outputs() {
+    check(include_str!("../../../docs/install.md"));
+    check(
+        &(MEMBER_WITH_KEYS.to_owned() + &guide::exercise(include_str!("../../../docs/tools.md"), "etcdctl")),
+    );
+}
+
+#[test]
+#[ignore = "external: jq, user namespaces"]
+fn evaluation_of_a_snapshot_shows_real_outputs() {
+    let steps = guide::exercise(include_str!("../../../docs/evaluate.md"), "1. A copy of your data");
+    check(&(MEMBER_WITH_KEYS.to_owned() + &steps));
 }
