@@ -83,13 +83,19 @@ scenario("live changes go on after the connection to the console has broken", as
 });
 
 scenario("a rename that is cut off says that more keys may have moved", async (tab) => {
+  // Each connection breaks before it has carried a whole transaction, apart from the first few.
   let bytesLeft = Infinity;
   const proxy = createServer((client) => {
     const [host, port] = settings.endpoint.split(":");
     const member = connect(Number(port), host);
     for (const socket of [client, member]) socket.on("error", () => {});
     client.on("close", () => member.destroy());
-    client.on("data", (data) => ((bytesLeft -= data.length) > 0 ? member.write(data) : client.destroy()));
+    client.on("data", (data) => {
+      bytesLeft -= data.length;
+      if (bytesLeft > 0) return member.write(data);
+      bytesLeft = 10_000;
+      client.destroy();
+    });
     member.pipe(client);
   }).unref();
   await once(proxy.listen(0, "127.0.0.1"), "listening");
@@ -99,7 +105,7 @@ scenario("a rename that is cut off says that more keys may have moved", async (t
     "v".repeat(1000),
   );
   const endpoint = `--endpoints=127.0.0.1:${proxy.address().port}`;
-  await tab.open("keys?folder=/cut/", [endpoint, "--allow-writes", "--command-timeout=5s"]);
+  await tab.open("keys?folder=/cut/", [endpoint, "--allow-writes", "--command-timeout=30s"]);
   await tab.click("button", "Rename");
   await tab.find("textbox", "New name").fill("/moved/");
   await tab.confirm("Preview");

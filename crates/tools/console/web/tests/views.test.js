@@ -47,16 +47,6 @@ scenario("space shows what is large and what is written", async (tab) => {
   await tab.shows(/in 2,009 keys.*Measured at/);
 });
 
-scenario("the prefix that gets all writes is named, and not its keys", async (tab) => {
-  await tab.open("space?prefix=/busy/&by=live");
-  await tab.shows("Waiting for changes");
-  const keys = numbered(50, (n) => `/busy/jobs/${n}`);
-  putAll(keys);
-  await tab.shows("50 changes");
-  await tab.lists("td.wide", ["jobs/"]);
-  ctl("del", "/busy/", "--prefix");
-});
-
 scenario("space accounts for the whole file, with folders that have no live key", async (tab) => {
   put("/jobs/ci/1", "x".repeat(499_980));
   ctl("del", "/jobs/ci/1");
@@ -65,6 +55,16 @@ scenario("space accounts for the whole file, with folders that have no live key"
   const response = await fetch(tab.url.replace("?", "api/space?"), { method: "POST", body: '{"prefix":""}' });
   const { file } = JSON.parse((await response.text()).trim().split("\n").at(-1));
   assert.equal(file.live + file.history + file.deleted + file.free + file.overhead, file.size);
+});
+
+scenario("the prefix that gets all writes is named, and not its keys", async (tab) => {
+  await tab.open("space?prefix=/busy/&by=live");
+  await tab.shows("Waiting for changes");
+  const keys = numbered(50, (n) => `/busy/jobs/${n}`);
+  putAll(keys);
+  await tab.shows("50 changes");
+  await tab.lists("td.wide", ["jobs/"]);
+  ctl("del", "/busy/", "--prefix");
 });
 
 scenario("load names the busy prefix as text, and space has its quota", async (tab) => {
