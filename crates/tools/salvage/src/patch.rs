@@ -103,6 +103,7 @@ fn read(evidence: &Evidence, key: &Bytes, version: &Version<'_>, revision: Revis
                     }
                     _ => None,
                 })?;
+
             Some(KeyValue {
                 key: key.clone(),
                 value,

@@ -238,6 +238,7 @@ impl Visitor {
                 () = page.wait_closed() => None,
             };
             let Some(next) = next else { return Ok(()) };
+
             let mut batch = vec![next];
             if !is_live {
                 // An export must not wait for a check before each page.
@@ -255,6 +256,7 @@ impl Visitor {
                     self.check_stream().await?;
                 }
             }
+
             for message in batch {
                 previous = is_live.then(|| content_of(&message));
                 if page.send(&format!("{message}\n"), UNREAD_TIMEOUT).await.is_none() {

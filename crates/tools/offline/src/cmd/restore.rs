@@ -196,6 +196,7 @@ pub fn options(snapshot: PathBuf, flags: &Flags, settings: &MemberSettings) -> R
     let urls = flags.text("initial-advertise-peer-urls").split(',');
     let advertised = urls.map(Url::parse).collect::<Result<Vec<Url>, _>>().map_err(invalid)?;
     let urls_by_name = replica::bootstrap::parse(flags.text("initial-cluster"))?;
+
     let options = Options {
         snapshot,
         data_dir: match flags.text("data-dir") {
@@ -214,6 +215,7 @@ pub fn options(snapshot: PathBuf, flags: &Flags, settings: &MemberSettings) -> R
         skip_hash_check: flags.is_on("skip-hash-check"),
         map_min_bytes: flags.uint("initial-memory-map-size"),
     };
+
     check_advertised(&options.local_member()?, &advertised)?;
     Ok(options)
 }
