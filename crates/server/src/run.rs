@@ -76,7 +76,7 @@ fn exit(fatal: &Fatal) {
 /// Like [`exit`], but lets a member with a damaged database stop and repair itself.
 fn exit_unless_repairable(fatal: &Fatal) {
     match fatal.is_damaged_database() {
-        true => log::error!(fatal.what, "error" = supervisor::without_advice(&fatal.error).to_owned()),
+        true => log::error!(fatal.what, "error" = fatal.error_without_advice().to_owned()),
         false => exit(fatal),
     }
 }
@@ -84,7 +84,7 @@ fn exit_unless_repairable(fatal: &Fatal) {
 /// Like [`exit`], but lets a member that cannot use its data stop, and wait for its repair or replacement.
 fn exit_unless_data_is_unusable(fatal: &Fatal) {
     match fatal.finding().is_some_and(supervisor::permits_wait) {
-        true => log::error!(fatal.what, "error" = supervisor::without_advice(&fatal.error).to_owned()),
+        true => log::error!(fatal.what, "error" = fatal.error_without_advice().to_owned()),
         false => exit(fatal),
     }
 }

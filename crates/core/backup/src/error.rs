@@ -33,6 +33,9 @@ pub enum Error {
     /// The database of a replay cannot be written, usually because its disk is full.
     #[error("{0}")]
     Scratch(String),
+    /// The system is at its limit of threads.
+    #[error("{0}")]
+    LackOfThreads(String),
     /// The object store, a local file or the member has failed.
     #[error("{0}")]
     Failed(String),
@@ -58,7 +61,11 @@ impl Error {
             Error::Damaged { name, .. } | Error::Unreadable { name, .. } | Error::Archived(name) => {
                 Some(name)
             }
-            Error::NotCovered(_) | Error::Denied(_) | Error::Scratch(_) | Error::Failed(_) => None,
+            Error::NotCovered(_)
+            | Error::Denied(_)
+            | Error::Scratch(_)
+            | Error::LackOfThreads(_)
+            | Error::Failed(_) => None,
         }
     }
 

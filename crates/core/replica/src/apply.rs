@@ -296,7 +296,7 @@ impl Applier {
             store::FatalKind::UnreadableRecord => Some(crate::Finding::DamagedDatabase),
             store::FatalKind::UnsupportedEntry => None,
         };
-        Fatal { what: "failed to apply a committed entry", error: error.to_string(), finding }
+        Fatal { what: "failed to apply a committed entry", error: crate::Explanation::new(error), finding }
     }
 
     #[cold]

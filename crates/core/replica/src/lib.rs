@@ -59,7 +59,7 @@ pub use apply::{
 pub use batch::{BatchEntry, EntryBatch};
 pub use catch_up::DeferredJobs;
 pub use consensus::{Consensus, Work};
-pub use data::advice::{replace_command, shell_word, without_advice};
+pub use data::advice::{Explanation, replace_command, shell_word};
 pub use data::classify::Classify;
 pub use data::database::{BUS_ERROR_MARKER, Database};
 pub use data::markers::ONLY_COPY as ONLY_COPY_MARKER;

@@ -234,19 +234,23 @@ pub struct Fatal {
     /// What has failed, as in etcd's log.
     pub what: &'static str,
     /// The text of the error.
-    pub error: String,
+    pub error: crate::Explanation,
     /// What is wrong with the data, if that is the cause.
     pub finding: Option<crate::Finding>,
 }
 
 impl Fatal {
     pub(crate) fn with_context<E: crate::Classify>(what: &'static str) -> impl FnOnce(E) -> Fatal {
-        move |error| Fatal { what, error: error.to_string(), finding: error.finding() }
+        move |error| Fatal { what, error: error.explain(), finding: error.finding() }
     }
 }
 
 impl crate::Classify for Fatal {
     fn finding(&self) -> Option<crate::Finding> {
         self.finding
+    }
+
+    fn explain(&self) -> crate::Explanation {
+        crate::Explanation::new(format!("{}: ", self.what)).followed_by(self.error.clone())
     }
 }

@@ -200,7 +200,7 @@ pub enum Error {
         what: String,
     },
     /// The file was written by a version that is newer than this one (or the emulated one).
-    #[error("version \"{0}\" is not supported{advice}", advice = downgrade_advice(*.0))]
+    #[error("{}{}", self.without_advice(), self.advice())]
     UnsupportedStorageVersion(crate::Version),
     /// The storage version cannot be changed yet.
     #[error("cannot migrate storage from {from} to {to}: {reason}")]
@@ -213,13 +213,37 @@ pub enum Error {
         reason: String,
     },
     /// This server is too old for the cluster.
-    #[error("cluster version {cluster} is higher than server version {server}{}", downgrade_advice(*.cluster))]
+    #[error("{}{}", self.without_advice(), self.advice())]
     ClusterVersionTooHigh {
         /// Version of the cluster.
         cluster: crate::Version,
         /// Version of this server, or the version it emulates.
         server: crate::Version,
     },
+}
+
+impl Error {
+    /// Returns the text of the error up to its [advice](Error::advice).
+    #[must_use]
+    pub fn without_advice(&self) -> String {
+        match self {
+            Error::UnsupportedStorageVersion(version) => format!("version \"{version}\" is not supported"),
+            Error::ClusterVersionTooHigh { cluster, server } => {
+                format!("cluster version {cluster} is higher than server version {server}")
+            }
+            _ => self.to_string(),
+        }
+    }
+
+    /// Returns the end of the text that tells the operator what to do. It is empty for most errors.
+    #[must_use]
+    pub fn advice(&self) -> String {
+        match self {
+            Error::UnsupportedStorageVersion(version) => downgrade_advice(*version),
+            Error::ClusterVersionTooHigh { cluster, .. } => downgrade_advice(*cluster),
+            _ => String::new(),
+        }
+    }
 }
 
 /// Returns the sentences that follow the refusal of a version, if no setting makes Balsa accept that version.

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use replica::{Classify, Database, Finding};
+use replica::{Classify, Database, Explanation, Finding};
 use thiserror::Error;
 use tokio::sync::Notify;
 
@@ -38,13 +38,28 @@ pub struct Fatal {
     pub what: &'static str,
     /// The cause.
     pub error: String,
+    /// `error`, with its advice kept apart.
+    explanation: Explanation,
     finding: Option<Finding>,
 }
 
 impl Fatal {
     #[doc(hidden)]
-    pub fn new(what: &'static str, error: impl std::fmt::Display, finding: Option<Finding>) -> Fatal {
-        Fatal { what, error: error.to_string(), finding }
+    pub fn new(what: &'static str, error: impl Into<Explanation>, finding: Option<Finding>) -> Fatal {
+        let explanation = error.into();
+        Fatal { what, error: explanation.to_string(), explanation, finding }
+    }
+
+    /// Returns the field `error` without its advice, for a member that has a remedy under way.
+    #[doc(hidden)]
+    pub fn error_without_advice(&self) -> &str {
+        self.explanation.without_advice()
+    }
+
+    /// Returns the whole text, with its advice kept apart.
+    #[doc(hidden)]
+    pub fn explain(&self) -> Explanation {
+        Explanation::new(format!("{}: ", self.what)).followed_by(self.explanation.clone())
     }
 
     /// Returns what is wrong with the data, unless the cause lies elsewhere.
@@ -79,7 +94,7 @@ impl Failure {
 
     /// Ends the member. The caller must not continue its work.
     pub fn set(&self, what: &'static str, error: &dyn Classify) {
-        self.set_fatal(Fatal::new(what, error, error.finding()));
+        self.set_fatal(Fatal::new(what, error.explain(), error.finding()));
     }
 
     /// Like [`Failure::set`], for an error that is already classified.
@@ -181,13 +196,27 @@ mod tests {
 
     #[test]
     fn damage_is_told_from_a_failed_write() {
-        let is_damage = |error: store::Error| Fatal::new("", &error, error.finding()).is_damaged_database();
+        let is_damage =
+            |error: store::Error| Fatal::new("", error.explain(), error.finding()).is_damaged_database();
         assert!(is_damage(backend::Error::Damaged { page: 2, what: "" }.into()));
         assert!(is_damage(backend::Error::NestedBucket.into()));
         assert!(is_damage(mvcc::Error::Damaged(String::new()).into()));
         assert!(is_damage(store::Error::Damaged { bucket: "lease", what: String::new() }));
         let source = Arc::new(std::io::ErrorKind::StorageFull.into());
         assert!(!is_damage(backend::Error::Disk { doing: "sync the pages of the bolt file", source }.into()));
+    }
+
+    #[test]
+    fn fatal_error_keeps_its_cause_apart_from_the_advice() {
+        let damage = Explanation::new("/mnt/no. 2; old is damaged").with_advice("; repair it");
+        let failure = Failure::new(Some(|_| ()), None);
+        failure.set("failed", &replica::DataDirError::DamagedDatabase(damage));
+
+        let fatal = failure.get().unwrap();
+        assert_eq!(fatal.error, "/mnt/no. 2; old is damaged; repair it");
+        assert_eq!(fatal.error_without_advice(), "/mnt/no. 2; old is damaged");
+        assert_eq!(fatal.explain().without_advice(), "failed: /mnt/no. 2; old is damaged");
+        assert_eq!(fatal.explain().to_string(), fatal.to_string());
     }
 
     #[tokio::test]

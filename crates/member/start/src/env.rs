@@ -79,7 +79,10 @@ impl StartEnv for Env<'_> {
     fn report(&self, event: StartEvent<'_>) {
         match event {
             StartEvent::Warning(finding) => {
-                log::warning!("starting with doubtful data", "reason" = finding.explain(&self.config.name))
+                log::warning!(
+                    "starting with doubtful data",
+                    "reason" = finding.explain(&self.config.name).to_string()
+                )
             }
             StartEvent::RenamingDatabase { from, to } => log::warning!(
                 "renamed the existing database, because a joining member must start with an empty one",

@@ -6,6 +6,7 @@ use disk::{Disk, OsDisk};
 use engine::peer::client::Dialer;
 use engine::{Standby, listeners};
 use membership::rejoin;
+use replica::Explanation;
 use settings::{ClusterState, Config};
 use upkeep::{ApprovedRecovery, members_file, reports};
 
@@ -23,7 +24,7 @@ pub async fn current_settings(config: &Config) -> Config {
 }
 
 /// Fails if a volume is not mounted that should have the missing database or log.
-pub fn check_volumes(config: &Config) -> Result<(), String> {
+pub fn check_volumes(config: &Config) -> Result<(), Explanation> {
     let places = [
         (config.snap_path(), OsDisk.exists(&config.db_path())),
         (config.wal_path(), wal::Wal::exists(&OsDisk, &config.wal_path())),
@@ -33,11 +34,9 @@ pub fn check_volumes(config: &Config) -> Result<(), String> {
     else {
         return Ok(());
     };
-    Err(format!(
-        "/etc/fstab or a mount unit names {}, but nothing is mounted there. If that volume is lost, mount a new one, or \
-         remove the entry",
-        point.display()
-    ))
+
+    let cause = format!("/etc/fstab or a mount unit names {}, but nothing is mounted there", point.display());
+    Err(Explanation::new(cause).with_advice(". If that volume is lost, mount a new one, or remove the entry"))
 }
 
 /// Returns the approved recovery that was interrupted, if it must be finished. No member starts on files that are only

@@ -98,7 +98,7 @@ pub fn open<'a>(
 
 fn log_failure(error: &Error) {
     if !matches!(error, Error::FilesChanged) {
-        log::error!("bootstrap failed", "error" = replica::without_advice(&error.to_string()).to_owned());
+        log::error!("bootstrap failed", "error" = error.explain().without_advice().to_owned());
     }
 }
 

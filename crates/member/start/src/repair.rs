@@ -17,11 +17,12 @@ use logging as log;
 use membership::{History, Relation};
 use raft::{Index, MemberId};
 use rand::seq::IndexedRandom as _;
-use replica::{CheckedCopy, Classify, Finding, Repair};
+use replica::{CheckedCopy, Classify, Explanation, Finding, Repair};
 use settings::Config;
 use upkeep::{Survey, members_file, reports};
 
 use crate::env::Env;
+use crate::error::explain_boxed;
 
 /// Lasts from the first attempt to repair until the next start.
 pub struct Repairer {
@@ -32,8 +33,8 @@ pub struct Repairer {
 
 impl Repairer {
     /// `damage` describes what is wrong with the database. Must be called inside a runtime.
-    pub fn begin(config: &Config, damage: &str) -> Repairer {
-        let reason = replica::without_advice(damage).to_owned();
+    pub fn begin(config: &Config, damage: &Explanation) -> Repairer {
+        let reason = damage.without_advice().to_owned();
         log::warning!("repairing the database with a copy from a quorum", "reason" = reason);
         // The next start reports a port that cannot be used.
         let standby = if config.listen_metrics_urls.is_empty() {
@@ -47,8 +48,9 @@ impl Repairer {
     }
 
     /// Makes one attempt.
-    pub async fn attempt(&self, config: &Config) -> Result<(), (RepairFailure, StartError)> {
-        replace_database(config.clone(), self.history.as_ref()).await
+    pub async fn attempt(&self, config: &Config) -> Result<(), (RepairFailure, Explanation)> {
+        let result = replace_database(config.clone(), self.history.as_ref()).await;
+        result.map_err(|(failure, error)| (failure, explain_boxed(&error)))
     }
 }
 
@@ -93,7 +95,8 @@ async fn replace_database(
     let members: Vec<_> = logged.list.into_values().chain(initial).collect();
     if members.iter().all(|member| member.id == repair.ids.member) {
         let command = crate::data_dir(&disk, &config).salvage_command();
-        let error = format!("there is no other member; run '{command} --in-place'");
+        let error =
+            Explanation::new("there is no other member").with_advice(format!("; run '{command} --in-place'"));
         return Err((RepairFailure::Hopeless, error.into()));
     }
 

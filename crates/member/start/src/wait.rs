@@ -19,7 +19,7 @@ use lifecycle::wait::{Action, CALLERS_MAX, Files, NewCluster, Situation, Waiter}
 use logging as log;
 use membership::{List, Listed};
 use parking_lot::Mutex;
-use replica::{Finding, FirstStart, Ids};
+use replica::{Explanation, Finding, FirstStart, Ids};
 use settings::{ClusterState, Config};
 use store::Member;
 use tokio::time::sleep;
@@ -55,7 +55,7 @@ pub(crate) enum Obstacle<'a> {
     /// It has `--auto-bootstrap` and this backup, but no log.
     NoLog(&'a BackupProbe),
     /// It has failed on the listed files with this error.
-    Unusable { finding: Finding, error: &'a str, files: &'a Listing },
+    Unusable { finding: Finding, error: &'a Explanation, files: &'a Listing },
 }
 
 /// How a wait ends.
@@ -421,17 +421,17 @@ impl Rounds<'_> {
     /// Reports to the log and the probes why the member waits. Errors and previews can name keys, so only the log gets them.
     fn announce(&mut self, reason: String, detail: ErrorDetail) {
         let (message, error) = match self.wait.obstacle {
-            Obstacle::Restored => ("this member was restored, and waits", ""),
+            Obstacle::Restored => ("this member was restored, and waits", None),
             Obstacle::PlainBootstrap | Obstacle::NoLog(_)
                 if self.shared.situation.lock().files == Files::Incomplete =>
             {
-                ("this member has a database but no log, and waits", "")
+                ("this member has a database but no log, and waits", None)
             }
-            Obstacle::PlainBootstrap | Obstacle::NoLog(_) => ("this member has no data, and waits", ""),
+            Obstacle::PlainBootstrap | Obstacle::NoLog(_) => ("this member has no data, and waits", None),
             Obstacle::Unusable { finding: Finding::Removed, .. } => {
-                ("this member was removed, and waits", "")
+                ("this member was removed, and waits", None)
             }
-            Obstacle::Unusable { error, .. } => ("this member cannot use its data, and waits", error),
+            Obstacle::Unusable { error, .. } => ("this member cannot use its data, and waits", Some(error)),
         };
         self.wait.ports.standby.set_reason(&format!("{message}: {reason}"));
         if self.logged_reason == reason && self.logged_at.elapsed() < REPEAT_INTERVAL {
@@ -439,23 +439,24 @@ impl Rounds<'_> {
         }
 
         let data_dir = &self.wait.config.data_dir;
-        let error = match detail {
-            ErrorDetail::CauseOnly => replica::without_advice(error),
-            ErrorDetail::WithAdvice => error,
+        let error = match (error, detail) {
+            (None, _) => String::new(),
+            (Some(error), ErrorDetail::CauseOnly) => error.without_advice().to_owned(),
+            (Some(error), ErrorDetail::WithAdvice) => error.to_string(),
         };
-        match (&self.preview, error) {
+        match (&self.preview, error.as_str()) {
             (Some(preview), _) => {
                 log::warning!(
                     message,
                     "data-dir" = data_dir,
-                    "error" = error.to_owned(),
+                    "error" = error,
                     "salvage" = &preview.text,
                     "reason" = &reason
                 );
             }
             (None, "") => log::warning!(message, "data-dir" = data_dir, "reason" = &reason),
             (None, _) => {
-                log::warning!(message, "data-dir" = data_dir, "error" = error.to_owned(), "reason" = &reason)
+                log::warning!(message, "data-dir" = data_dir, "error" = error, "reason" = &reason)
             }
         }
         self.logged_reason = reason;
@@ -507,7 +508,11 @@ fn peer_handler(shared: Arc<Shared>) -> HttpHandler {
 
 /// Keeps a member alive that has failed with `error`, until it should try to start again. Clients find closed
 /// ports meanwhile. Must be called inside a runtime.
-pub async fn until_usable(config: &Config, finding: Finding, error: &str) -> Result<Outcome, StartError> {
+pub async fn until_usable(
+    config: &Config,
+    finding: Finding,
+    error: &Explanation,
+) -> Result<Outcome, StartError> {
     let files = Listing::of(config);
     let standby =
         Standby::between_runs(config.clone(), &format!("this member waits: {}", finding.summary()))?;

@@ -73,7 +73,9 @@ impl Caller {
                 return;
             }
             (Err(_), None) if self.has_requested_stop() => End::Stopped,
-            (Err(error), None) => End::Failed(Fatal::new("failed to restart the member", error, None)),
+            (Err(error), None) => {
+                End::Failed(Fatal::new("failed to restart the member", error.to_string(), None))
+            }
         };
         self.phases.send_modify(|phase| phase.end = Some(end));
     }

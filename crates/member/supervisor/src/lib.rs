@@ -16,7 +16,7 @@ pub use engine::end_reason::{End, Fatal, StartError};
 pub use engine::listeners::{ClientTlsError, SelfSignedError};
 pub use engine::{Host, lifecycle_log};
 pub use lifecycle::permits_wait;
-pub use replica::{BUS_ERROR_MARKER, without_advice};
+pub use replica::BUS_ERROR_MARKER;
 pub use running::RunningMember;
 pub use settings as config;
 pub use start::{Error as BootstrapError, InitialClusterError};

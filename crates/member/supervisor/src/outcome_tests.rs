@@ -49,12 +49,12 @@ fn newer_version() -> DataDirError {
 }
 
 const CASES: [(&str, Symptom); 21] = [
-    ("start: damaged database", Symptom::Start(|| DataDirError::DamagedDatabase(String::new()).into())),
+    ("start: damaged database", Symptom::Start(|| DataDirError::DamagedDatabase("".into()).into())),
     ("start: marked as damaged", Symptom::Marker),
     ("start: newer version", Symptom::Start(|| newer_version().into())),
-    ("start: damaged log", Symptom::Start(|| DataDirError::DamagedLog(String::new()).into())),
-    ("start: false members", Symptom::Start(|| DataDirError::FalseMembers(String::new()).into())),
-    ("start: unfinished rescue", Symptom::Start(|| DataDirError::Damaged(String::new()).into())),
+    ("start: damaged log", Symptom::Start(|| DataDirError::DamagedLog("".into()).into())),
+    ("start: false members", Symptom::Start(|| DataDirError::FalseMembers("".into()).into())),
+    ("start: unfinished rescue", Symptom::Start(|| DataDirError::Damaged("".into()).into())),
     ("start: keys of v2", Symptom::Start(|| DataDirError::V2Keys.into())),
     ("start: full disk", Symptom::Start(|| DataDirError::Disk(String::new(), full_disk()).into())),
     ("start: other peer URLs", Symptom::Moved),

@@ -7,7 +7,7 @@ use engine::end_reason::{End, Fatal};
 use engine::{Host, Life};
 use lifecycle::{Event, Flags, Step, Table};
 use logging as log;
-use replica::Finding;
+use replica::{Explanation, Finding};
 use settings::Config;
 use start::{Error, Repairer, inspect, wait};
 use upkeep::{ApprovedRecovery, Recoveries, Stops};
@@ -58,7 +58,7 @@ struct Member<'a> {
     last_end: Result<End, Error>,
     repairer: Option<Repairer>,
     /// Why the last step has not repaired the database.
-    repair_error: Option<String>,
+    repair_error: Option<Explanation>,
     recoveries: Arc<Recoveries>,
     due_recovery: Option<ApprovedRecovery>,
     /// Whether the cluster has confirmed the advertised peer URLs, although the files have others.
@@ -174,7 +174,7 @@ impl<'a> Member<'a> {
     async fn wait_for_threads(&self) -> Result<(), Error> {
         log::warning!(
             "failed to restart the member; retrying until the limit of processes (pids.max, ulimit -u) allows it",
-            "error" = self.failure().unwrap_or_default().0
+            "error" = self.failure().unwrap_or_default().0.to_string()
         );
         tokio::time::sleep(RESTART_PAUSE).await;
         Ok(())
@@ -187,7 +187,7 @@ impl<'a> Member<'a> {
         tokio::time::sleep(pause).await;
 
         let result = Box::pin(repairer.attempt(&self.current)).await;
-        self.repair_error = result.as_ref().err().map(|(_, error)| error.to_string());
+        self.repair_error = result.as_ref().err().map(|(_, error)| error.clone());
         Ok(Event::Repaired(result.map_err(|(failure, _)| failure)))
     }
 
@@ -204,13 +204,16 @@ impl<'a> Member<'a> {
             Step::Repair(_) => {
                 log::warning!(
                     "failed to fetch a copy of the database; retrying",
-                    "error" = error,
-                    "damage" = replica::without_advice(&damage).to_owned()
+                    "error" = error.to_string(),
+                    "damage" = damage.without_advice().to_owned()
                 )
             }
-            Step::Start => log::error!("cannot repair the database yet; the member goes on", "error" = error),
+            Step::Start => {
+                log::error!("cannot repair the database yet; the member goes on", "error" = error.to_string())
+            }
             _ => {
-                let fatal = Fatal::new("cannot repair the database", format!("{error} ({damage})"), finding);
+                let error = error.followed_by(" (").followed_by(damage).followed_by(")");
+                let fatal = Fatal::new("cannot repair the database", error, finding);
                 self.last_end = Err(Error::Repair(fatal));
             }
         }
@@ -235,22 +238,23 @@ impl<'a> Member<'a> {
     }
 
     /// Returns what a repair is for. If nothing has failed, a comparison has marked the database.
-    fn damage(&self) -> (String, Option<Finding>) {
+    fn damage(&self) -> (Explanation, Option<Finding>) {
         let marked =
             || ("a comparison has found the database damaged".into(), Some(Finding::DamagedDatabase));
         self.failure().unwrap_or_else(marked)
     }
 
     /// Returns what has ended the last start or run, unless the member has stopped cleanly.
-    fn failure(&self) -> Option<(String, Option<Finding>)> {
+    fn failure(&self) -> Option<(Explanation, Option<Finding>)> {
         Some(match &self.last_end {
             Ok(End::Stopped) => return None,
-            Ok(End::Failed(fatal)) => (fatal.to_string(), fatal.finding()),
+            Ok(End::Failed(fatal)) => (fatal.explain(), fatal.finding()),
             Ok(end @ End::Inconsistent(_)) => {
-                (format!("{end}; keep its files, and run 'etcdctl diagnostic' at the others"), None)
+                let advice = "; keep its files, and run 'etcdctl diagnostic' at the others";
+                (Explanation::new(end).with_advice(advice), None)
             }
-            Ok(end) => (end.to_string(), None),
-            Err(error) => (error.to_string(), error.finding()),
+            Ok(end) => (Explanation::new(end), None),
+            Err(error) => (error.explain(), error.finding()),
         })
     }
 }
@@ -264,8 +268,7 @@ pub(crate) fn flags_of(config: &Config) -> Flags {
 }
 
 pub(crate) fn event_of_start(error: &Error) -> Event {
-    let lacks_threads = nonblocking::blocking::is_lack_of_threads(&error.to_string());
-    Event::StartFailed { finding: error.finding(), lacks_threads }
+    Event::StartFailed { finding: error.finding(), lacks_threads: error.lacks_threads() }
 }
 
 /// Returns `None` if the member was asked to stop.

@@ -21,6 +21,7 @@ use tokio::sync::Notify;
 
 use self::backup::Backup;
 pub use self::backup::probe::{BackupContent, BackupProbe, backup_probe};
+pub use ::backup::Error as BackupError;
 use faults::Faults;
 use integrity::Integrity;
 pub use integrity::survey::Survey;

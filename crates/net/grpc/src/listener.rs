@@ -116,7 +116,7 @@ fn bind_tcp(url: &Url, reuse_port: bool) -> Result<Listener, Box<dyn Error + Sen
         port => port.parse().map_err(|_| format!("listen tcp: address {port}: invalid port"))?,
     };
     let addresses = nonblocking::net::lookup_blocking(&format!("[{host}]:{port}"))
-        .map_err(|e| format!("listen tcp: {e}"))?;
+        .map_err(|error| std::io::Error::new(error.kind(), format!("listen tcp: {error}")))?;
 
     // If a name has several addresses, use only one, preferably IPv4. The others are not used as a fallback if the port
     // is in use.

@@ -185,16 +185,16 @@ pub fn run_alone<T: Send + 'static>(
     Ok(result)
 }
 
-/// Returns whether the text of an error contains the system's refusal to start a thread.
+/// Returns whether `error` is of the kind with which the system refuses a thread at its limit (`EAGAIN`).
 #[must_use]
-pub fn is_lack_of_threads(error: &str) -> bool {
-    error.contains(&io::Error::from(rustix::io::Errno::AGAIN).to_string())
+pub fn is_lack_of_threads(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::WouldBlock
 }
 
 fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> io::Result<()> {
     std::thread::Builder::new().name(name.into()).spawn(run).map(drop).map_err(|error| {
-        io::Error::other(format!(
-            "cannot start a thread ({error}); raise the limit of processes (pids.max, ulimit -u)"
-        ))
+        let text =
+            format!("cannot start a thread ({error}); raise the limit of processes (pids.max, ulimit -u)");
+        io::Error::new(error.kind(), text)
     })
 }

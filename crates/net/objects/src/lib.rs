@@ -13,7 +13,7 @@ use std::time::Duration;
 use backup::{Error, Keys, Listed, Objects};
 use bytes::Bytes;
 use futures_util::future::join_all;
-use nonblocking::blocking::Pool;
+use nonblocking::blocking::{Pool, is_lack_of_threads};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Semaphore, watch};
 
@@ -72,7 +72,10 @@ impl Remote {
 
         let pool = Pool::new("backup-io", || {});
         if matches!(place, Place::Directory(_)) {
-            pool.reserve_thread().map_err(|error| Error::Failed(error.to_string()))?;
+            pool.reserve_thread().map_err(|error| {
+                let text = error.to_string();
+                if is_lack_of_threads(&error) { Error::LackOfThreads(text) } else { Error::Failed(text) }
+            })?;
         }
 
         let runtime = Builder::new_current_thread().enable_all().build();

@@ -41,6 +41,8 @@ pub enum ErrorKind {
     NotTls,
     /// The connection has ended or stalled before the handshake could fail for another reason.
     Abandoned,
+    /// The system is at its limit of threads, so the files cannot be watched.
+    LackOfThreads,
     #[default]
     Other,
 }
@@ -72,6 +74,16 @@ impl Error {
     /// Creates an error of this kind.
     pub fn of(kind: ErrorKind, text: impl Into<String>) -> Error {
         Error { kind, text: text.into(), files: None, is_eof: false }
+    }
+
+    /// Returns the error for the thread that watches the files, if it cannot be started.
+    pub(crate) fn of_watcher_thread(error: io::Error) -> Error {
+        let kind = if nonblocking::blocking::is_lack_of_threads(&error) {
+            ErrorKind::LackOfThreads
+        } else {
+            ErrorKind::Other
+        };
+        Error::of(kind, format!("cannot start a thread to watch the TLS files: {error}"))
     }
 
     /// Returns the error for a connection that the other side has closed.

@@ -97,7 +97,7 @@ impl Recheck {
         let thread = std::thread::Builder::new()
             .name("tls-recheck".into())
             .spawn(move || Recheck::run(&watched, &dropped))
-            .map_err(|error| Error::new(format!("cannot start a thread to watch the TLS files: {error}")))?;
+            .map_err(Error::of_watcher_thread)?;
         *recheck.watcher.lock() = Some((alive, thread));
         Ok(Some(recheck))
     }

@@ -1,11 +1,16 @@
 //! Maps errors to findings about the data. The matches have no wildcard, so each new error must be classified.
 
-use crate::{DataDirError, Finding};
+use crate::{DataDirError, Explanation, Finding};
 
 /// An error that can end a member.
 pub trait Classify: std::fmt::Display {
     /// Returns what is wrong with the data, or `None` if the cause is the disk, a setting, a lock or a bug.
     fn finding(&self) -> Option<Finding>;
+
+    /// Returns the text of the error. An error that has both a finding and advice must keep that advice apart.
+    fn explain(&self) -> Explanation {
+        Explanation::new(self)
+    }
 }
 
 impl Classify for std::io::Error {
@@ -50,6 +55,10 @@ impl Classify for store::Error {
             Self::Migrate { .. } => None,
         }
     }
+
+    fn explain(&self) -> Explanation {
+        Explanation::new(self.without_advice()).with_advice(self.advice())
+    }
 }
 
 impl Classify for wal::Error {
@@ -83,6 +92,23 @@ impl Classify for DataDirError {
             | Self::CannotForce { .. }
             | Self::V2Keys
             | Self::Contested(_) => None,
+        }
+    }
+
+    fn explain(&self) -> Explanation {
+        match self {
+            Self::Store(error) => error.explain(),
+            Self::Damaged(explanation)
+            | Self::DamagedDatabase(explanation)
+            | Self::DamagedLog(explanation)
+            | Self::FalseMembers(explanation) => explanation.clone(),
+            Self::Disk(..)
+            | Self::Wal(_)
+            | Self::Backend(_)
+            | Self::Unseeded(_)
+            | Self::CannotForce { .. }
+            | Self::V2Keys
+            | Self::Contested(_) => Explanation::new(self),
         }
     }
 }

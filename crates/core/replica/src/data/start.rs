@@ -27,7 +27,7 @@ pub use self::judge::Judged;
 use self::log::{Log, LogFiles};
 pub use self::repair::{CheckedCopy, Repair};
 use crate::mutation::InjectedMutation;
-use crate::{Classify, DataStatus, Database, Finding, Findings, LogStatus, Mutation, Purpose};
+use crate::{Classify, DataStatus, Database, Explanation, Finding, Findings, LogStatus, Mutation, Purpose};
 
 /// The ids of a member and of its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -210,10 +210,8 @@ impl DataDir {
     /// Fails while `etcdutl recover` or `etcdutl salvage` exchanges the files.
     fn check_fence(&self) -> Result<()> {
         if self.log.disk.exists(&self.log.dir.join(wal::FENCE)) {
-            return Err(DataDirError::Damaged(
-                "'etcdutl recover' or 'salvage' is exchanging the files; if it was interrupted, run it again"
-                    .into(),
-            ));
+            let cause = Explanation::new("'etcdutl recover' or 'salvage' is exchanging the files");
+            return Err(DataDirError::Damaged(cause.with_advice("; if it was interrupted, run it again")));
         }
         Ok(())
     }
@@ -270,6 +268,32 @@ mod tests {
 
     pub fn restart(disk: &MemDisk) -> Result<StartedMember> {
         data_dir(disk).restart(&Env, RestartOptions::default())
+    }
+
+    #[test]
+    fn cause_stays_whole_if_its_path_has_punctuation() {
+        let dir = data_dir(&MemDisk::new(0));
+        let damage = backend::Error::NotBolt("/mnt/disk no. 2; old/db".into());
+
+        let error = dir.with_advice(damage.into());
+
+        let cause = "no valid bolt meta page in /mnt/disk no. 2; old/db";
+        assert_eq!(error.explain().without_advice(), cause);
+        assert!(
+            error.to_string().starts_with(&format!("{cause}; if a quorum of the other members")),
+            "{error}"
+        );
+    }
+
+    #[test]
+    fn advice_for_a_newer_version_is_no_part_of_the_cause() {
+        let newer = store::Version::new(3, 9);
+        let error = DataDirError::from(store::Error::UnsupportedStorageVersion(newer));
+
+        let cause = r#"version "3.9.0" is not supported"#;
+        assert_eq!(error.explain().without_advice(), cause);
+        assert_eq!(error.explain().to_string(), error.to_string());
+        assert!(error.to_string().starts_with(&format!("{cause}. Balsa opens data")), "{error}");
     }
 
     #[test]

@@ -7,6 +7,13 @@ use store::{Member, Members};
 
 use crate::Bootstrapped;
 
+/// The first sentence of [`Finding::OnlyCopy`].
+pub(super) const ONLY_COPY_CAUSE: &str =
+    "a leader has lacked entries that this member has committed, and no leader has continued its log since";
+/// The rest of [`Finding::OnlyCopy`], which is left out together with the advice.
+pub(super) const ONLY_COPY_EFFECT: &str =
+    ". It may have the only copy of those entries, so it takes no snapshot";
+
 /// What is wrong with the data of a member. Errors carry it from where it is found to where it is decided.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the texts describe them")]
@@ -34,10 +41,7 @@ pub enum Finding {
     #[error("this member takes voters for learners, so it may have committed entries without a quorum")]
     FalseMembers,
     /// What a member remembers of [`Finding::OtherHistory`]. The evidence disappears when the leader compacts its log.
-    #[error(
-        "a leader has lacked entries that this member has committed, and no leader has continued its log since. It may \
-         have the only copy of those entries, so it takes no snapshot"
-    )]
+    #[error("{ONLY_COPY_CAUSE}{ONLY_COPY_EFFECT}")]
     OnlyCopy,
     /// Only a person can tell what is wrong, as after an interrupted salvage.
     #[error("a check has refused the files of this member")]

@@ -146,7 +146,7 @@ pub fn assemble(parts: Parts, member: OpenedMember) -> Result<(Arc<Engine>, Thre
     let config =
         node::Config { loss: log_status.loss, ..node_config(&parts.config, member_id, snapshot_index) };
     let mut node = Node::new(config, member.restored)
-        .map_err(|error| LaunchError::Data(replica::DataDirError::DamagedLog(error.to_string())))?;
+        .map_err(|error| LaunchError::Data(replica::DataDirError::DamagedLog(error.to_string().into())))?;
     node.restore_spilled(&older_entries);
 
     let (raft, raft_jobs) = mailbox();

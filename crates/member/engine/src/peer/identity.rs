@@ -225,7 +225,7 @@ impl Peers {
                 log::error!(
                     "refused a member of another history",
                     "remote-peer-id" = header_str(headers, SERVER_FROM).to_owned(),
-                    "reason" = finding.explain(database.member_name())
+                    "reason" = finding.explain(database.member_name()).to_string()
                 );
             }
             return Err(finding);

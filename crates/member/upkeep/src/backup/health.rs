@@ -66,7 +66,7 @@ fn describe(error: &Error) -> Option<&'static str> {
         Error::Damaged { .. } => Some("an object is missing or damaged"),
         Error::Unreadable { .. } => Some("an object needs another key, or a later release"),
         Error::Archived(_) => Some("an object is archived"),
-        Error::NotCovered(_) | Error::Scratch(_) | Error::Failed(_) => None,
+        Error::NotCovered(_) | Error::Scratch(_) | Error::LackOfThreads(_) | Error::Failed(_) => None,
     }
 }
 

@@ -32,7 +32,7 @@ pub async fn ask_last_cluster(engine: &Engine) -> Result<(), String> {
     if engine.database().data_status().log_status.bootstrapped == Bootstrapped::Alone {
         let answers = join_all(urls.chunks(1).map(|url| cluster_at(engine, url))).await;
         if answers.iter().flatten().any(|other| other.has_leader) {
-            return Err(Finding::SecondCluster.explain(engine.database().member_name()));
+            return Err(Finding::SecondCluster.explain(engine.database().member_name()).to_string());
         }
     }
 
@@ -58,7 +58,7 @@ async fn watch_unknown_peers(integrity: &Integrity) -> Finding {
             let others = identity::callable(own_urls, urls.iter().take(1).cloned().chain(others).collect());
             log::error!(
                 "found a second cluster",
-                "reason" = finding.explain(engine.database().member_name()),
+                "reason" = finding.explain(engine.database().member_name()).to_string(),
                 "remote-peer-urls" = &urls
             );
 

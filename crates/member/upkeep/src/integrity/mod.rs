@@ -316,12 +316,12 @@ impl Feature for Integrity {
         let log_status = self.engine.database().data_status().log_status;
         let name = self.engine.database().member_name();
         if log_status.loss.is_some() {
-            let explanation = replica::Finding::LostEntries.explain(name);
+            let explanation = replica::Finding::LostEntries.explain(name).to_string();
             return Some(HealthProblem { name: "LOST ENTRIES", explanation });
         }
         self.has_conflict.load(Ordering::Relaxed).then(|| HealthProblem {
             name: "CONFLICT",
-            explanation: replica::Finding::Conflict.explain(name),
+            explanation: replica::Finding::Conflict.explain(name).to_string(),
         })
     }
 

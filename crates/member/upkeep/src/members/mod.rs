@@ -129,7 +129,8 @@ impl Members {
     fn stop_for_salvage(&self) {
         let engine = &self.engine;
         if engine.database().is_wrong() && engine.store().members().list.keys().eq([&engine.id()]) {
-            let error = format!("{}; {}", replica::Finding::Wrong, engine.remedy_for_damage());
+            let advice = format!("; {}", engine.remedy_for_damage());
+            let error = replica::Explanation::new(replica::Finding::Wrong).with_advice(advice);
             engine
                 .failure()
                 .set("the only member has wrong data", &replica::DataDirError::DamagedDatabase(error));

@@ -7,7 +7,7 @@ use super::log::ReadLog;
 use super::{DataDirError, Result};
 use crate::data::admission::conf_changes;
 use crate::data::advice::{replace_command, shell_word};
-use crate::{Classify, Finding};
+use crate::{Classify, Explanation, Finding};
 
 /// A database that is further ahead of the WAL has a damaged index. If it is less far ahead, the WAL may have lost
 /// entries and a vote, so the member must not return with its id.
@@ -27,7 +27,7 @@ impl super::DataDir {
         let without_log =
             format!("run '{replace}', because a member cannot keep its id without an intact log");
 
-        let (variant, with_others): (fn(String) -> DataDirError, _) = match error.finding() {
+        let (variant, with_others): (fn(Explanation) -> DataDirError, _) = match error.finding() {
             Some(Finding::DamagedDatabase) => (
                 DataDirError::DamagedDatabase,
                 format!("start this one with --auto-repair or run '{replace}'"),
@@ -42,15 +42,15 @@ impl super::DataDir {
         let salvage = self.salvage_command();
         let voter_count =
             wal::LogScan::read(&*self.log.disk, &self.log.dir).ok().and_then(|log| log.voter_count());
-        if voter_count == Some(1) {
-            return variant(format!(
-                "{error}; this is the only voter, so run '{salvage} --in-place', which keeps the old files"
-            ));
-        }
-        variant(format!(
-            "{error}; if a quorum of the other members is intact, {with_others}. Otherwise run '{salvage} --dry-run' to see \
-             what these files still have, and compare that with 'etcdctl diagnostic'"
-        ))
+        let advice = if voter_count == Some(1) {
+            format!("; this is the only voter, so run '{salvage} --in-place', which keeps the old files")
+        } else {
+            format!(
+                "; if a quorum of the other members is intact, {with_others}. Otherwise run '{salvage} --dry-run' to see \
+                 what these files still have, and compare that with 'etcdctl diagnostic'"
+            )
+        };
+        variant(error.explain().with_advice(advice))
     }
 
     /// Returns the command that salvages these files, without its mode.
@@ -70,9 +70,10 @@ pub(super) fn check_log_reaches(applied: Index, log: &ReadLog) -> Result<()> {
     let start = log.snapshot().0;
     let last = log.last_index();
     if applied > last && applied.0 - start.0 <= LOST_ENTRIES_MAX {
-        return Err(DataDirError::DamagedLog(format!(
+        let cause = format!(
             "the WAL ends at entry {last}, but the database has entry {applied}: log entries were lost"
-        )));
+        );
+        return Err(DataDirError::DamagedLog(cause.into()));
     }
     Ok(())
 }
@@ -99,7 +100,7 @@ pub(super) fn may_be_ahead(store: &Store, database: &Inspection, log: &ReadLog) 
 
 /// Checks that the log has the entry at which the database stands.
 pub(super) fn check_position(database: &Inspection, log: &ReadLog, repairs: bool) -> Result<()> {
-    let damaged = |what: &str| Err(DataDirError::DamagedDatabase(format!("the database has {what}")));
+    let damaged = |what: &str| Err(DataDirError::DamagedDatabase(format!("the database has {what}").into()));
     let applied = Index(database.index);
     let (start, start_term) = log.snapshot();
     check_log_reaches(applied, log)?;
@@ -126,9 +127,9 @@ pub(super) fn check_log(log: &ReadLog) -> Result<()> {
     let commit = log.hard_state.commit;
     let last = log.last_index();
     if commit > last {
-        return Err(DataDirError::DamagedLog(format!(
-            "the WAL ends at entry {last}, but its commit index is {commit}: log entries were lost"
-        )));
+        let cause =
+            format!("the WAL ends at entry {last}, but its commit index is {commit}: log entries were lost");
+        return Err(DataDirError::DamagedLog(cause.into()));
     }
     Ok(())
 }
@@ -145,13 +146,14 @@ pub(super) fn check_remains(log: &ReadLog, mut members: Members, applied: Index,
 
     // etcd 3.5 and `--force-new-cluster` put entries and their commit index into one write.
     if remains.commit > last && remains.has_several_writes && members.voters().eq([own]) {
-        return Err(DataDirError::DamagedLog(format!(
+        let cause = format!(
             "{} is damaged at offset {}: the disk has lost a synced write, and the committed entries {} to {} follow it",
             remains.file.display(),
             remains.offset,
             last.next(),
             remains.commit
-        )));
+        );
+        return Err(DataDirError::DamagedLog(cause.into()));
     }
     Ok(())
 }

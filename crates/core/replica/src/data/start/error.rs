@@ -4,6 +4,8 @@ use std::io;
 
 use thiserror::Error;
 
+use crate::Explanation;
+
 /// The reason why the files of a member cannot be created or used.
 #[derive(Debug, Error)]
 #[allow(missing_docs)]
@@ -17,14 +19,14 @@ pub enum DataDirError {
     #[error(transparent)]
     Store(#[from] store::Error),
     #[error("{0}")]
-    Damaged(String),
+    Damaged(Explanation),
     #[error("{0}")]
-    DamagedDatabase(String),
+    DamagedDatabase(Explanation),
     #[error("{0}")]
-    DamagedLog(String),
+    DamagedLog(Explanation),
     /// The log may have entries that were committed without a quorum.
     #[error("{0}")]
-    FalseMembers(String),
+    FalseMembers(Explanation),
     /// The first start was interrupted after the log was created and before the first entries were written.
     #[error(
         "the log of member {0:x} is empty and --initial-cluster does not name that member: \

@@ -36,10 +36,11 @@ fn roll_forward(store: &mut Store, entries: &[Entry]) {
 }
 
 pub(super) fn missing_file(reason: &str) -> DataDirError {
-    DataDirError::DamagedLog(format!(
+    let cause = format!(
         "the newest snapshot file (member/snap/*.snap) is missing or damaged, and {reason}: restore the file from a \
          backup, or restore the member from a database snapshot"
-    ))
+    );
+    DataDirError::DamagedLog(cause.into())
 }
 
 /// Returns whether the newest `.snap` file of etcd 3.5, or the log after it, has keys of the v2 API.

@@ -8,7 +8,7 @@ use super::log::Log;
 use super::{
     DataDir, DataDirError, FirstStart, Ids, Result, StartEnv, StartEvent, StartedMember, consistent_index,
 };
-use crate::{Bootstrapped, Database, LogStatus};
+use crate::{Bootstrapped, Database, Explanation, LogStatus};
 
 impl DataDir {
     /// Creates the files of a member that has no WAL. Blocks on disk I/O, and needs the directory of
@@ -69,23 +69,25 @@ impl DataDir {
         let backend = env.open_backend(&self.database)?;
         if self.is_initialized() {
             let dir = self.log.dir.display();
-            return Err(DataDirError::Damaged(format!(
-                "a log has appeared in {dir} during the start; start the member again"
-            )));
+            let cause = Explanation::new(format!("a log has appeared in {dir} during the start"));
+            return Err(DataDirError::Damaged(cause.with_advice("; start the member again")));
         }
         Ok(backend)
     }
 
     fn missing_log(&self, applied: Index) -> DataDirError {
-        DataDirError::Damaged(format!(
+        let cause = format!(
             "the database {} contains entries up to index {applied}, but there is no log in {}: mount its volume, or start \
-             with the --wal-dir that contains the log. If it is lost, run '{}', or for the only member \
-             '{} --in-place'",
+             with the --wal-dir that contains the log",
             self.database.path().display(),
-            self.log.dir.display(),
+            self.log.dir.display()
+        );
+        let advice = format!(
+            ". If it is lost, run '{}', or for the only member '{} --in-place'",
             crate::replace_command(self.database.member_name()),
             self.salvage_command()
-        ))
+        );
+        DataDirError::Damaged(Explanation::new(cause).with_advice(advice))
     }
 
     /// Starts a member that joins a running cluster. Its log and database are empty, because the leader replicates all

@@ -112,7 +112,9 @@ impl DataDir {
     /// Checks and loads the database that was received with `snapshot`.
     fn open_received(&self, env: &impl StartEnv, ids: Ids, snapshot: &Snapshot) -> Result<Store> {
         let backend = self.database.open_at(&self.database.received_path(snapshot.index))?;
-        Record::of(snapshot).admit(&Inspection::of(&backend)?).map_err(DataDirError::DamagedDatabase)?;
+        Record::of(snapshot)
+            .admit(&Inspection::of(&backend)?)
+            .map_err(|cause| DataDirError::DamagedDatabase(cause.into()))?;
         Ok(env.open_store(backend, ids)?)
     }
 
@@ -208,10 +210,13 @@ impl Judged {
         if !options.force_new_cluster {
             let voters =
                 log.snapshots.iter().flat_map(|record| &record.conf_state).flat_map(|state| &state.voters);
-            record.check_promotions(&database, voters.map(|id| id.0)).map_err(DataDirError::FalseMembers)?;
+            record
+                .check_promotions(&database, voters.map(|id| id.0))
+                .map_err(|cause| DataDirError::FalseMembers(cause.into()))?;
         }
 
-        let members = record.members(&database).map_err(DataDirError::DamagedDatabase)?;
+        let members =
+            record.members(&database).map_err(|cause| DataDirError::DamagedDatabase(cause.into()))?;
         self.had_false_members = !same_roles(&members, &stored);
         if self.had_false_members && database.is_legacy && etcd_3_5::lacks_v2_store(snapshot) {
             return Err(etcd_3_5::missing_file("the members in the database differ from those in the log"));

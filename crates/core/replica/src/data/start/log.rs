@@ -47,7 +47,7 @@ impl LogFiles {
     pub fn ids(&self) -> Result<Ids, DataDirError> {
         let metadata = wal::metadata(self.disk.as_ref(), &self.dir)?;
         let (MemberId(member), cluster) = codec::decode_metadata(&metadata).map_err(|error| {
-            DataDirError::DamagedLog(format!("failed to decode the metadata of the log: {error}"))
+            DataDirError::DamagedLog(format!("failed to decode the metadata of the log: {error}").into())
         })?;
         if member == 0 {
             return Err(DataDirError::DamagedLog("the metadata of the log has no member id".into()));

@@ -63,11 +63,12 @@ impl Database {
         if self.times(DAMAGED)?.range(now_s.saturating_sub(PERIOD_S)..).count() < REPAIRS_MAX {
             return Ok(());
         }
-        Err(DataDirError::Damaged(format!(
+        let cause = format!(
             "the database was repaired {REPAIRS_MAX} times within a day: check the disk and the memory of this \
              machine, then move {}* away to permit another repair",
             self.dir.join(DAMAGED).display()
-        )))
+        );
+        Err(DataDirError::Damaged(cause.into()))
     }
 
     /// Returns the times in the names of the files with `prefix`.
@@ -189,7 +190,7 @@ impl Repair<'_> {
         let voters = self.dir.newest_snapshot(&self.log).conf_state.voters;
         Record::of(&snapshot)
             .check_promotions(&inspection, voters.iter().map(|id| id.0))
-            .map_err(DataDirError::Damaged)?;
+            .map_err(|cause| DataDirError::Damaged(cause.into()))?;
 
         // The copy of a failed installation must not be resumed after this newer one.
         for time_s in database.times(REPAIRED)? {

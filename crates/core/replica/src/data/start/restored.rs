@@ -5,6 +5,7 @@ use wal::Wal;
 
 use super::log::{Locking, LogFiles, ReadLog};
 use super::{DataDir, DataDirError, Result};
+use crate::Explanation;
 use crate::mutation::InjectedMutation;
 
 impl DataDir {
@@ -39,11 +40,14 @@ impl DataDir {
 
         let restored = default.dir.display();
         let configured = self.log.dir.display();
-        Err(DataDirError::Damaged(format!(
-            "the database was restored with the log in {restored}, but --wal-dir has another log in {configured}. If that \
-             log is from before the restore, move its files away, and move those of {restored} there. If the member has \
-             created it since the restore, move {restored} away instead"
-        )))
+        let cause = format!(
+            "the database was restored with the log in {restored}, but --wal-dir has another log in {configured}"
+        );
+        let advice = format!(
+            ". If that log is from before the restore, move its files away, and move those of {restored} there. If the \
+             member has created it since the restore, move {restored} away instead"
+        );
+        Err(DataDirError::Damaged(Explanation::new(cause).with_advice(advice)))
     }
 }
 
