@@ -7,6 +7,7 @@
 
 use grpc::status::Referral;
 pub use grpc::status::{CANCELED, Code, DEADLINE, Status};
+use mvcc::watch::{CancelReason, RpcStatus};
 use proto::refusal;
 
 macro_rules! statuses {
@@ -112,6 +113,20 @@ pub fn unreadable(damage: impl std::fmt::Display) -> Status {
 pub fn damaged_value(damage: impl std::fmt::Display, value: &mvcc::DamagedValue) -> Status {
     let value = store::describe_damaged_value(value);
     Status::unknown(format!("{damage}; {}. If no copy is intact, give up the {value}", mvcc::DAMAGE_REMEDY))
+}
+
+/// Returns the reason for a watcher that is refused or canceled with `status`.
+pub fn to_cancel_reason(status: &Status) -> CancelReason {
+    let rpc_status = RpcStatus { code: status.code as i32, message: status.message.to_string() };
+    CancelReason { text: status.as_rpc_error().into(), status: Some(Box::new(rpc_status)) }
+}
+
+/// Reverses [`to_cancel_reason`]. A reason without a status gets the code Unknown.
+pub fn of_cancel_reason(reason: &CancelReason) -> Status {
+    match &reason.status {
+        Some(status) => Status::new(Code::from_number(status.code), &status.message),
+        None => Status::unknown(&*reason.text),
+    }
 }
 
 /// An error of the store that a client receives.

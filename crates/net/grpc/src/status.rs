@@ -108,15 +108,6 @@ impl Status {
     pub fn as_rpc_error(&self) -> String {
         format!("rpc error: code = {} desc = {}", self.code.name(), self.message)
     }
-
-    /// Reverses [`Status::as_rpc_error`]. Any other text gets the code Unknown.
-    pub fn from_rpc_error(text: &str) -> Status {
-        let parse = || {
-            let (name, message) = text.strip_prefix("rpc error: code = ")?.split_once(" desc = ")?;
-            Some(Status::new(Code::ALL.into_iter().find(|code| code.name() == name)?, message))
-        };
-        parse().unwrap_or_else(|| Status::unknown(text))
-    }
 }
 
 impl std::fmt::Display for Status {

@@ -11,7 +11,6 @@
 //! only at a revision that it has not received, because the outbox is full or batches were missed. A lagging watcher
 //! becomes synced only when its `next` is above the hub's revision, and then ignores events below that `next`.
 
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
@@ -25,7 +24,7 @@ use super::shared_events::SharedEvents;
 use super::stream::{OutboxMax, Stream};
 use super::watcher::{Serial, State, Watcher};
 use super::window::Window;
-use super::{EventList, Kind, Refusal, StreamId, WatchId, WatchOutput, WatchSpec};
+use super::{CancelReason, EventList, Kind, Refusal, StreamId, WatchId, WatchOutput, WatchSpec};
 use crate::{Error, Event, EventBatch, KvReader};
 
 /// Default limit for the outboxes of all streams together, as long as each can hold [`OUTBOX_MIN_BYTES`].
@@ -46,8 +45,8 @@ const HITS_KEPT_MAX: usize = 64 * 1024;
 /// The watch ID in a response that concerns no single watcher.
 const NO_WATCH_ID: WatchId = -1;
 
-/// The reason for canceling a watcher whose next response does not fit into the memory.
-pub const TOO_LONG: &str = "rpc error: code = ResourceExhausted desc = etcdserver: the events or previous values of one revision are too long; read the keys again and watch from there, or raise the memory limit of the member";
+/// The message for canceling a watcher whose next response does not fit into the memory.
+pub const TOO_LONG: &str = "etcdserver: the events or previous values of one revision are too long; read the keys again and watch from there, or raise the memory limit of the member";
 
 /// All watchers of a member.
 #[derive(Debug)]
@@ -287,7 +286,7 @@ impl WatchHub {
 
     /// Cancels watchers of a stream and drops their events from the outbox. `revoked` is called with the `key` and
     /// `range_end` of each watcher, and returns the reason if the watcher must be canceled.
-    pub fn revoke(&mut self, stream: StreamId, revoked: impl Fn(&[u8], &[u8]) -> Option<Cow<'static, str>>) {
+    pub fn revoke(&mut self, stream: StreamId, revoked: impl Fn(&[u8], &[u8]) -> Option<CancelReason>) {
         let Some(slot) = self.streams.get(&stream) else { return };
         let reason_of = |(id, serial): (&WatchId, &Serial)| {
             let (key, end) = self.watchers.get(serial)?.range.as_request();
@@ -318,7 +317,9 @@ impl WatchHub {
     ) -> Result<(), Error> {
         let kind = match error {
             Error::TooLong => Kind::TooLong,
-            _ if error.is_damage() => Kind::Revoked(format!("{error}; {}", crate::DAMAGE_REMEDY).into()),
+            _ if error.is_damage() => {
+                Kind::Revoked(format!("{error}; {}", crate::DAMAGE_REMEDY).as_str().into())
+            }
             _ => return Err(error),
         };
         store.record_damage(&error);

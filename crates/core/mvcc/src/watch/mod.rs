@@ -17,6 +17,6 @@ mod window;
 
 pub use catch_up::CatchUp;
 pub use hub::{HubStats, LONG_LIST_BYTES, TOO_LONG, WatchHub};
-pub use response::{EventList, Kind, Refusal, WatchOutput, encode, merge, split};
+pub use response::{CancelReason, EventList, Kind, Refusal, RpcStatus, WatchOutput, encode, merge, split};
 pub use stream::OutboxMax;
 pub use watcher::{StreamId, WatchId, WatchSpec};

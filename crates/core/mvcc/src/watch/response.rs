@@ -1,6 +1,5 @@
 //! Responses of watch streams, before they are encoded.
 
-use std::borrow::Cow;
 use std::ops::{Deref, Range};
 use std::sync::{Arc, OnceLock};
 
@@ -56,8 +55,8 @@ pub enum Kind {
     /// The watcher was canceled by the client.
     Canceled,
     /// The watcher was canceled by the server, for example because of a revoked permission.
-    Revoked(Cow<'static, str>),
-    /// The watcher was canceled because its next response does not fit into the memory. The client gets the reason
+    Revoked(CancelReason),
+    /// The watcher was canceled because its next response does not fit into the memory. The client gets the message
     /// [`TOO_LONG`](super::TOO_LONG).
     TooLong,
     /// The watcher was canceled because the next revision it needs has been compacted.
@@ -65,6 +64,30 @@ pub enum Kind {
         /// The oldest revision a new watcher can start at.
         compact_revision: i64,
     },
+}
+
+/// Why the server has canceled or refused a watcher.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CancelReason {
+    /// The text for the field `cancel_reason`.
+    pub text: Box<str>,
+    /// The status that `text` describes, if there is one. It is boxed, so that it does not enlarge every [`Kind`].
+    pub status: Option<Box<RpcStatus>>,
+}
+
+/// A gRPC status. The hub only passes it on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RpcStatus {
+    /// The number of the gRPC code.
+    pub code: i32,
+    /// The message, without the code.
+    pub message: String,
+}
+
+impl From<&str> for CancelReason {
+    fn from(text: &str) -> CancelReason {
+        CancelReason { text: text.into(), status: None }
+    }
 }
 
 /// The events of a response and their encoding. They are encoded on first use, once for all watchers that share them.
@@ -224,7 +247,7 @@ pub enum Refusal {
     /// The start revision is negative.
     NegativeStart,
     /// A reason given by the caller, such as a missing permission.
-    Other(Cow<'static, str>),
+    Other(CancelReason),
 }
 
 impl Refusal {
@@ -235,7 +258,7 @@ impl Refusal {
             Refusal::DuplicateId => "mvcc: duplicate watch ID provided on the WatchStream",
             // etcd 3.7 refuses a negative start revision with this text, even if nothing has been compacted.
             Refusal::NegativeStart => "etcdserver: mvcc: required revision has been compacted",
-            Refusal::Other(reason) => reason,
+            Refusal::Other(reason) => &reason.text,
         }
     }
 }

@@ -101,7 +101,7 @@ fn format_output(output: &WatchOutput) -> String {
         Kind::Events { events, .. } => events.iter().map(format_event).collect::<Vec<_>>().join(" "),
         Kind::Progress => "progress".to_owned(),
         Kind::Canceled => "canceled".to_owned(),
-        Kind::Revoked(reason) => format!("revoked: {reason}"),
+        Kind::Revoked(reason) => format!("revoked: {}", reason.text),
         Kind::TooLong => "too long".to_owned(),
         Kind::Compacted { compact_revision } => format!("compacted {compact_revision}"),
     };

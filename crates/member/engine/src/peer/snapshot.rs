@@ -153,6 +153,7 @@ impl Peers {
                 true
             }
             Err(error) => {
+                // The receiver reports this only in the body of its response, which the error quotes.
                 if error.contains(replica::UNUSABLE_DATABASE) {
                     self.0.deps.files.database.request_comparison();
                 }

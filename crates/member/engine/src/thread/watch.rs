@@ -14,7 +14,7 @@ use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use grpc::memory::{Account, Reservation, Stage};
-use mvcc::watch::{Refusal, StreamId, WatchHub, WatchId, WatchOutput, WatchSpec};
+use mvcc::watch::{CancelReason, Refusal, StreamId, WatchHub, WatchId, WatchOutput, WatchSpec};
 use mvcc::{EventBatch, KvReader};
 use parking_lot::Mutex;
 use replica::EventQueue;
@@ -22,7 +22,7 @@ use store::{ApplyError, AuthState, Session, StoreReader};
 use tokio::sync::{Notify, mpsc};
 
 use crate::end_reason::Failure;
-use crate::grpc_status::IntoStatus;
+use crate::grpc_status::{IntoStatus, to_cancel_reason};
 use crate::stats::Stats;
 use crate::thread::mailbox::{Receiver, Sender, mailbox};
 use crate::thread::space::SpaceRequest;
@@ -425,8 +425,8 @@ impl WatchSender {
 }
 
 /// Returns the `cancel_reason` of a response.
-fn reason(error: ApplyError) -> std::borrow::Cow<'static, str> {
-    error.into_status().as_rpc_error().into()
+fn reason(error: ApplyError) -> CancelReason {
+    to_cancel_reason(&error.into_status())
 }
 
 /// The watch thread's end of a stream.

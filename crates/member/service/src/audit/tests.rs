@@ -4,6 +4,7 @@ use std::io::{BufReader, Write as _};
 use std::path::{Path, PathBuf};
 
 use ::audit::{Report, VerifyError, verify};
+use engine::grpc_status::to_cancel_reason;
 use mvcc::watch::{Kind, Refusal, WatchOutput};
 use proto::etcdserverpb as pb;
 
@@ -204,7 +205,7 @@ async fn watcher_that_is_refused_by_a_full_queue_is_not_confused_with_the_next_o
     output.records.take(&mut Default::default());
 
     watches.record_request(&pb::WatchCreateRequest { key: "a".into(), ..Default::default() }, "");
-    for kind in [Kind::Refused(Refusal::Other(refused.as_rpc_error().into())), Kind::Created] {
+    for kind in [Kind::Refused(Refusal::Other(to_cancel_reason(&refused))), Kind::Created] {
         watches.record_response(&WatchOutput { watch_id: 0, others: Default::default(), revision: 1, kind });
     }
     drop(watches);

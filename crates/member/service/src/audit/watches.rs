@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 
 use ::audit::{Record, Stage};
-use engine::grpc_status::{Code, Status};
+use engine::grpc_status::{Code, Status, of_cancel_reason};
 use mvcc::watch::{Kind, Refusal, WatchId, WatchOutput};
 use parking_lot::Mutex;
 use proto::etcdserverpb as pb;
@@ -70,7 +70,7 @@ impl Watches {
             Kind::Events { .. } | Kind::Progress => return,
             Kind::Created | Kind::Canceled => Code::Ok.name(),
             Kind::Refused(Refusal::Other(reason)) | Kind::Revoked(reason) => {
-                Status::from_rpc_error(reason).code.name()
+                of_cancel_reason(reason).code.name()
             }
             Kind::TooLong => Code::ResourceExhausted.name(),
             Kind::Refused(Refusal::EmptyRange | Refusal::DuplicateId) => Code::InvalidArgument.name(),

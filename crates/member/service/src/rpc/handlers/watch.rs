@@ -31,6 +31,9 @@ const WATCH_ID_TAG: u32 = 2;
 /// Maximum size of an encoded watch id with its tag.
 const WATCH_ID_BYTES_MAX: usize = 11;
 
+/// The status of a watcher whose next response does not fit into the memory.
+const TOO_LONG: Status = Status::from_static(grpc_status::Code::ResourceExhausted, mvcc::watch::TOO_LONG);
+
 /// The result of polling a stream: a response, an error status, or the end of the stream.
 type PollMessage = Poll<Option<Result<Message, Status>>>;
 
@@ -106,8 +109,8 @@ pub fn watch(call: Call, messages: Messages) -> impl FnMut(&mut Context<'_>) -> 
 
 fn revocation(output: &WatchOutput) -> Option<Status> {
     match &output.kind {
-        Kind::Revoked(reason) => Some(Status::from_rpc_error(reason)),
-        Kind::TooLong => Some(Status::from_rpc_error(mvcc::watch::TOO_LONG)),
+        Kind::Revoked(reason) => Some(grpc_status::of_cancel_reason(reason)),
+        Kind::TooLong => Some(TOO_LONG),
         _ => None,
     }
 }
@@ -174,7 +177,7 @@ async fn create(
     audited: Option<&Watches>,
 ) -> Result<(), Status> {
     let refuse = |status: Status| {
-        sender.refuse(Refusal::Other(status.as_rpc_error().into()));
+        sender.refuse(Refusal::Other(grpc_status::to_cancel_reason(&status)));
         Ok(())
     };
 
@@ -299,11 +302,11 @@ fn encode(header: pb::ResponseHeader, output: WatchOutput, limit_bytes: usize, b
         Kind::Canceled => response.canceled = true,
         Kind::Revoked(reason) => {
             response.canceled = true;
-            response.cancel_reason = reason.into_owned();
+            response.cancel_reason = reason.text.into();
         }
         Kind::TooLong => {
             response.canceled = true;
-            response.cancel_reason = mvcc::watch::TOO_LONG.to_owned();
+            response.cancel_reason = TOO_LONG.as_rpc_error();
             // etcd's Go client drops the reason. Only this field makes it report an error, so that its user reads again.
             response.compact_revision = output.revision + 1;
         }
