@@ -182,7 +182,7 @@ impl Balancer {
         let dialer = &self.dialers[0];
         match dialer.race(|target| dialer.open(target)).await {
             Ok((socket, _)) => Ok(socket),
-            Err(DialError::Fault(fault)) => Err(Error::Tls(fault.text)),
+            Err(DialError::Fault(fault)) => Err(Error::Tls(fault)),
             Err(DialError::Temporary(_, text)) => Err(Status::unavailable(text).into()),
         }
     }
@@ -204,7 +204,7 @@ impl Balancer {
             return Error::Deadline;
         }
         let latest = state.faults.iter().flatten().max_by_key(|(time, _)| *time);
-        latest.map_or(Error::Deadline, |(_, fault)| Error::Tls(fault.text.clone()))
+        latest.map_or(Error::Deadline, |(_, fault)| Error::Tls(fault.clone()))
     }
 
     /// Returns the open connection, or dials the endpoints until one responds. Callers must set a timeout.
@@ -428,10 +428,10 @@ impl State {
 
     /// Returns the fault of the first endpoint if all endpoints have faults and no server has responded before.
     /// Otherwise faults are treated as temporary. For example, an expired certificate may be renewed soon.
-    fn permanent_fault(&self) -> Option<String> {
+    fn permanent_fault(&self) -> Option<Fault> {
         let is_permanent = self.serial == 0 && self.faults.iter().all(Option::is_some);
         let first = self.faults.iter().flatten().next();
-        first.filter(|_| is_permanent).map(|(_, fault)| fault.text.clone())
+        first.filter(|_| is_permanent).map(|(_, fault)| fault.clone())
     }
 }
 

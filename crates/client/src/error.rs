@@ -1,6 +1,8 @@
 //! Errors of the client, with the texts of etcd's client.
 use tonic::{Code, Status};
 
+use crate::Fault;
+
 pub(crate) const AUTH_NOT_ENABLED: &str = "etcdserver: authentication is not enabled";
 pub(crate) const AUTH_OLD_REVISION: &str = "etcdserver: revision of auth store is old";
 pub(crate) const INVALID_TOKEN: &str = "etcdserver: invalid auth token";
@@ -25,8 +27,8 @@ pub enum Error {
     Files(#[from] tls::Error),
     /// No endpoint can be connected to because of TLS settings, certificates or a port without HTTP/2. Retrying does
     /// not help.
-    #[error("{0}")]
-    Tls(String),
+    #[error(transparent)]
+    Tls(Fault),
     /// The server returned an error.
     #[error("{}", server_text(.0))]
     Server(#[source] Box<Status>),
@@ -37,7 +39,9 @@ pub enum Error {
 
 impl Error {
     /// Returns the text that the server has sent, or an empty one if the error has another source.
-    pub(crate) fn server_message(&self) -> &str {
+    #[must_use]
+    #[doc(hidden)]
+    pub fn server_message(&self) -> &str {
         match self {
             Error::Server(status) => status.message(),
             Error::WatchRefused(reason) => reason,

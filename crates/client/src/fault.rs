@@ -8,11 +8,20 @@ use crate::{Obstacle, environment};
 pub(crate) const NO_CLIENT_PORT: &str = "the server does not speak HTTP/2 there, so it is no client port";
 const NO_PAGES: &str = "the server does not serve HTTP/1 there, as when it has --listen-client-http-urls";
 
-/// Why an endpoint cannot be connected to, if retrying does not help.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Fault {
-    pub obstacle: Obstacle,
-    pub text: String,
+/// Why an endpoint cannot be connected to, if retrying does not help. Its text says what to change.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{text}")]
+pub struct Fault {
+    pub(crate) obstacle: Obstacle,
+    pub(crate) text: String,
+}
+
+impl Fault {
+    /// Returns whether the client or the server has refused the certificate of the other, or its absence.
+    #[must_use]
+    pub fn is_about_certificate(&self) -> bool {
+        self.obstacle == Obstacle::Certificate
+    }
 }
 
 /// Describes faults to the users of a program whose TLS flags or variables begin with `flag_prefix`.
@@ -26,18 +35,26 @@ pub(crate) struct Advisor<'a> {
 impl Advisor<'_> {
     /// Explains an error of a TLS session. Returns `None` if TLS is not the cause, or if the error may be temporary.
     pub fn explain(&self, error: &tls::Error) -> Option<(Obstacle, String)> {
-        let text = match error.kind() {
-            ErrorKind::Unverified { defect, reason } => self.explain_defect(*defect, reason),
+        Some(match error.kind() {
+            ErrorKind::Unverified { defect, reason } => {
+                (Obstacle::Certificate, self.explain_defect(*defect, reason))
+            }
             // The server cannot read its own certificate.
             ErrorKind::Alert(Alert::InternalError) => return None,
-            ErrorKind::Alert(Alert::NoApplicationProtocol) if self.is_for_pages => NO_PAGES.into(),
-            ErrorKind::Alert(Alert::NoApplicationProtocol) => {
-                return Some((Obstacle::NoClientPort, NO_CLIENT_PORT.into()));
+            ErrorKind::Alert(Alert::NoApplicationProtocol) if self.is_for_pages => {
+                (Obstacle::Tls, NO_PAGES.into())
             }
-            ErrorKind::Alert(alert) => self.explain_alert(*alert),
+            ErrorKind::Alert(Alert::NoApplicationProtocol) => (Obstacle::NoClientPort, NO_CLIENT_PORT.into()),
+            ErrorKind::Alert(alert @ (Alert::ProtocolVersion | Alert::InsufficientSecurity)) => {
+                let alert = tls::alert_text(*alert);
+                (
+                    Obstacle::Tls,
+                    format!("the server accepts no TLS version or cipher suite of this client ({alert})"),
+                )
+            }
+            ErrorKind::Alert(alert) => (Obstacle::Certificate, self.explain_alert(*alert)),
             _ => return None,
-        };
-        Some((Obstacle::Tls, text))
+        })
     }
 
     /// Returns the flag or variable by which the user sets `name`.
@@ -82,9 +99,6 @@ impl Advisor<'_> {
         let cert = self.files.map_or("", |files| &files.cert_file);
         let alert = tls::alert_text(received);
         match received {
-            Alert::ProtocolVersion | Alert::InsufficientSecurity => {
-                format!("the server accepts no TLS version or cipher suite of this client ({alert})")
-            }
             Alert::CertificateRequired => {
                 format!(
                     "the server requires a client certificate; give one with {cert_setting} and {key_setting}"
@@ -141,6 +155,25 @@ impl Advisor<'_> {
                 "the server closes TLS connections after the handshake ({error}), as it does when the client \
                  certificate {cert} is revoked; its log has the reason"
             ),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refused_certificates_are_told_from_other_faults_of_tls() {
+        let advisor = Advisor { files: None, flag_prefix: "--", is_for_pages: false };
+        for (alert, expected) in [
+            (Alert::CertificateExpired, Obstacle::Certificate),
+            (Alert::CertificateRequired, Obstacle::Certificate),
+            (Alert::UnknownCA, Obstacle::Certificate),
+            (Alert::ProtocolVersion, Obstacle::Tls),
+        ] {
+            let explained = advisor.explain(&tls::Error::of(ErrorKind::Alert(alert), ""));
+            assert_eq!(explained.map(|(obstacle, _)| obstacle), Some(expected), "{alert:?}");
         }
     }
 }

@@ -45,6 +45,7 @@ pub use error::Error;
 #[doc(hidden)]
 pub use error::code_name;
 pub use events::Events;
+pub use fault::Fault;
 pub use follow::{Update, Updates};
 pub use kind::ErrorKind;
 pub use kv::Kv;

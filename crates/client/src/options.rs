@@ -103,7 +103,9 @@ pub enum Obstacle {
     Closed,
     /// The server speaks only HTTP/1. The text has advice.
     NoClientPort,
-    /// The TLS settings do not fit. The text has advice.
+    /// One side refuses the certificate of the other, or its absence. The text has advice.
+    Certificate,
+    /// Other TLS settings do not fit. The text has advice.
     Tls,
 }
 

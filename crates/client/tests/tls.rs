@@ -145,10 +145,12 @@ async fn put(client: &Client) -> Result<(), Error> {
 async fn fault(endpoints: &[&str], tls: Option<ClientFiles>) -> String {
     let start = Instant::now();
     let failed = put(&client(endpoints, tls.clone()).await).await.unwrap_err();
-    let Error::Tls(text) = failed else { panic!("{failed:?}") };
+    assert!(matches!(failed, Error::Tls(_)), "{failed:?}");
+    let text = failed.to_string();
     let mut watcher = client(endpoints, tls).await.watch(WatchCreateRequest::default());
     let failed = watcher.next().await.unwrap_err();
-    let Error::Tls(stream_text) = failed else { panic!("{failed:?}") };
+    assert!(matches!(failed, Error::Tls(_)), "{failed:?}");
+    let stream_text = failed.to_string();
     assert_eq!(text.split(": current time").next(), stream_text.split(": current time").next());
     assert!(start.elapsed() < FAULT_TIMEOUT, "{:?}", start.elapsed());
     text

@@ -71,7 +71,7 @@ fn syntax_mistake(address: &str) -> Option<&'static str> {
 /// Returns the cause and the next step, unless the client explains the obstacle itself.
 fn diagnose(obstacle: Obstacle, setting: &str) -> Option<(&'static str, String)> {
     Some(match obstacle {
-        Obstacle::NoClientPort | Obstacle::Tls => return None,
+        Obstacle::NoClientPort | Obstacle::Certificate | Obstacle::Tls => return None,
         Obstacle::UnknownName => ("the name cannot be resolved", format!("correct {setting}, or check DNS")),
         Obstacle::NobodyListens => {
             ("nothing listens there", format!("start the server, or correct {setting}"))

@@ -3,15 +3,14 @@ use std::fmt;
 
 use client::ErrorKind;
 
-/// The prefixes of Go's errors about certificates and handshakes, which the client reproduces.
-const GO_TLS_PREFIXES: [&str; 2] = ["x509", "tls:"];
-
 /// A failed query, with its kind beside the text for the operator.
 #[derive(Clone, Debug)]
 pub struct QueryError {
     pub kind: ErrorKind,
     /// The reason for the operator.
     pub text: String,
+    /// Whether the tool or the member has refused the certificate of the other.
+    pub is_about_certificate: bool,
 }
 
 impl QueryError {
@@ -24,12 +23,6 @@ impl QueryError {
         self.kind == ErrorKind::Timeout
     }
 
-    /// Returns whether a certificate or the TLS handshake was refused. [`ErrorKind::Tls`] cannot decide this, because it
-    /// includes a port without HTTP/2, and the client has no finer kind.
-    pub(crate) fn is_handshake_refused(&self) -> bool {
-        GO_TLS_PREFIXES.iter().any(|prefix| self.text.contains(*prefix))
-    }
-
     /// Returns whether other credentials are needed.
     pub fn is_denial(&self) -> bool {
         matches!(self.kind, ErrorKind::Unauthenticated | ErrorKind::PermissionDenied)
@@ -38,13 +31,15 @@ impl QueryError {
 
 impl From<client::Error> for QueryError {
     fn from(error: client::Error) -> QueryError {
-        QueryError { kind: error.kind(), text: crate::members::reason(&error) }
+        let is_about_certificate =
+            matches!(&error, client::Error::Tls(fault) if fault.is_about_certificate());
+        QueryError { kind: error.kind(), text: crate::members::reason(&error), is_about_certificate }
     }
 }
 
 impl From<&str> for QueryError {
     fn from(text: &str) -> QueryError {
-        QueryError { kind: ErrorKind::Other, text: text.to_owned() }
+        QueryError { kind: ErrorKind::Other, text: text.to_owned(), is_about_certificate: false }
     }
 }
 

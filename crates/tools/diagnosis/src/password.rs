@@ -22,10 +22,10 @@ pub enum NewPassword {
 
 /// Logs in with a password that has just been set.
 pub async fn try_new(client: &Client, name: &str, password: &str) -> NewPassword {
-    match client.log_in(name, password).await.map_err(|error| error.to_string()) {
+    match client.log_in(name, password).await {
         Ok(_) => NewPassword::Stored,
-        Err(error) if error.contains(NO_PASSWORD_USER) => NewPassword::Dropped,
-        Err(error) if error.contains(AUTH_NOT_ENABLED) => NewPassword::Untried,
+        Err(error) if error.server_message().contains(NO_PASSWORD_USER) => NewPassword::Dropped,
+        Err(error) if error.server_message().contains(AUTH_NOT_ENABLED) => NewPassword::Untried,
         Err(_) => NewPassword::Unknown,
     }
 }

@@ -51,7 +51,7 @@ pub fn ask(folder: &Folder, members: &[Member]) -> Result<Vec<Answer>> {
         let connection = tokio::time::timeout(TIMEOUT, client.check_connection()).await;
         match connection.unwrap_or(Err(client::Error::Deadline)) {
             Ok(()) => report(&client).await.unwrap_or_else(|error| Answer::Refused(error.to_string())),
-            Err(client::Error::Tls(error)) => Answer::Refused(error),
+            Err(client::Error::Tls(fault)) => Answer::Refused(fault.to_string()),
             Err(error) => Answer::Unreachable(error.to_string()),
         }
     };

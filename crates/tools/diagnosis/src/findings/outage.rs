@@ -5,7 +5,6 @@ use super::Severity::{Critical, Note, Warning};
 use super::remedy::{Remedy, offer};
 use super::{Finding, damage, finding, quorum, responding};
 use crate::collect::{MemberResponses, Report};
-use crate::error::QueryError;
 
 const RENEWAL: &str = "Renew expired certificates with the tool that issued them, such as `etcdutl init DIR --renew`, which \
                        also renews its CAs. Under kubeadm, `kubeadm certs check-expiration` shows what to renew; it \
@@ -74,11 +73,11 @@ pub(super) fn has_moved(responses: &MemberResponses) -> bool {
 }
 
 pub(super) fn no_response(report: &Report) -> Finding {
-    let is_handshake_refused = report
+    let is_certificate_refused = report
         .members
         .iter()
-        .any(|member| member.responses.as_ref().is_err_and(QueryError::is_handshake_refused));
-    let advice = if is_handshake_refused {
+        .any(|member| member.responses.as_ref().is_err_and(|error| error.is_about_certificate));
+    let advice = if is_certificate_refused {
         format!(
             "A certificate is refused, as the errors below say. Check --cacert, --cert and --key. {RENEWAL}"
         )

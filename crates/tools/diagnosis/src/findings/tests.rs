@@ -235,7 +235,7 @@ fn lost_members_and_leaders_are_found() {
 #[test]
 fn members_that_reject_requests_are_not_lost() {
     let refuse = |report: &mut Report| {
-        let refused = || Err(QueryError { kind: client::ErrorKind::Unauthenticated, text: String::new() });
+        let refused = || Err(QueryError { kind: client::ErrorKind::Unauthenticated, .."".into() });
         report.members.iter_mut().for_each(|member| member.responses = refused());
     };
     assert_eq!(findings_after(refuse), "Critical: Authentication is enabled, and members reject requests.\n");
@@ -493,7 +493,7 @@ fn different_lists_of_members_are_critical() {
 
 #[test]
 fn unknown_rejection_is_neither_a_lost_member_nor_a_missing_login() {
-    let error = QueryError { kind: client::ErrorKind::Rejected, text: "etcdserver: new".into() };
+    let error = QueryError { kind: client::ErrorKind::Rejected, .."etcdserver: new".into() };
     assert_eq!(
         findings_after(|report| report.members[2].responses = Err(error.clone())),
         "Critical: Members run, but reject requests: m3 (etcdserver: new).\n"
