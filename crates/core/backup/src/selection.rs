@@ -16,6 +16,18 @@ pub enum Target {
     TimeMs(u64),
 }
 
+impl Target {
+    /// Returns how far `mark` lies after this moment, in the unit of the moment.
+    fn offset_of(self, mark: Mark) -> i128 {
+        match self {
+            Target::Latest => 0,
+            Target::Revision(revision) => i128::from(mark.revision) - i128::from(revision),
+            Target::Index(index) => i128::from(mark.index) - i128::from(index),
+            Target::TimeMs(time_ms) => i128::from(mark.time_ms) - i128::from(time_ms),
+        }
+    }
+}
+
 impl Span {
     /// Returns whether this span evidently follows another one: after a gap, or after a restore that has raised the
     /// revision. A member that has started empty by mistake does neither.
@@ -47,7 +59,8 @@ impl Span {
         Ok(span)
     }
 
-    fn contains(&self, target: Target) -> bool {
+    /// Returns whether the span has the state at `target`.
+    pub fn contains(&self, target: Target) -> bool {
         let Span { first, last, .. } = self;
         match target {
             Target::Latest => true,
@@ -61,27 +74,25 @@ impl Span {
 }
 
 impl Catalog {
+    /// Returns the span that ends last before `target`.
+    pub fn last_before(&self, timeline: Option<u64>, target: Target) -> Option<&Span> {
+        let spans = self.spans.iter().filter(|span| timeline.is_none_or(|number| number == span.timeline));
+        spans.filter(|span| target.offset_of(span.last) < 0).max_by_key(|span| target.offset_of(span.last))
+    }
+
     /// Returns the error text for a moment that no span contains, with the flags that select the nearest states.
-    /// The crate `bulk` parses this text from the stderr of `etcdutl`.
     fn describe_uncovered(&self, timeline: Option<u64>, target: Target) -> String {
         let spans = self.spans.iter().filter(|span| timeline.is_none_or(|number| number == span.timeline));
         if spans.clone().next().is_none() {
             return "the backup has no such timeline; choose a listed one with --timeline".into();
         }
 
-        let offset = |mark: Mark| match target {
-            Target::Latest => 0,
-            Target::Revision(revision) => i128::from(mark.revision) - i128::from(revision),
-            Target::Index(index) => i128::from(mark.index) - i128::from(index),
-            Target::TimeMs(time_ms) => i128::from(mark.time_ms) - i128::from(time_ms),
-        };
+        let offset = |mark: Mark| target.offset_of(mark);
         let flags =
             |span: &Span, mark: Mark| format!("--timeline={} --at-index={}", span.timeline, mark.index);
 
         let mut lines = vec!["the backup does not cover this moment".to_owned()];
-        if let Some(span) =
-            spans.clone().filter(|span| offset(span.last) < 0).max_by_key(|span| offset(span.last))
-        {
+        if let Some(span) = self.last_before(timeline, target) {
             lines.push(format!("For the last state before it, use instead: {}", flags(span, span.last)));
             if matches!(target, Target::TimeMs(_)) {
                 lines.push("That state is the same if the cluster was idle or stopped in between.".into());

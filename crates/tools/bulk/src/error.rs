@@ -26,14 +26,6 @@ pub enum Error {
     /// `etcdutl` has failed, and has printed the reason.
     #[error("etcdutl has failed")]
     Reported,
-    /// The backup does not cover the requested moment.
-    #[error("{text}")]
-    NotCovered {
-        /// What `etcdutl` has written to stderr.
-        text: String,
-        /// The flags that select the last state before the moment, if the backup has one.
-        earlier_flags: Option<Vec<String>>,
-    },
     /// The keys would fill the database.
     #[error("{}; {}", NO_SPACE, SPACE_ADVICE)]
     NoSpace,
@@ -51,7 +43,7 @@ pub enum Error {
 impl Error {
     /// Returns whether this is an error of etcd whose text contains `part`.
     pub fn has(&self, part: &str) -> bool {
-        matches!(self, Error::Cluster(error) if error.to_string().contains(part))
+        matches!(self, Error::Cluster(error) if error.server_message().contains(part))
     }
 
     fn has_kind(&self, kind: client::ErrorKind) -> bool {

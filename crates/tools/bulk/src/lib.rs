@@ -25,7 +25,7 @@ pub use error::{Error, Result};
 pub use import::{Dump, DumpError, DumpOptions};
 pub use neighbours::Neighbours;
 pub use plan::{Action, Options, Plan, Skip, Step};
-pub use read::{Backup, Exported, KeyRange, Scan, SnapshotFile, State};
+pub use read::{Backup, Coverage, Exported, KeyRange, Scan, SnapshotFile, State};
 pub use rights::{KeySet, Rights};
 pub use selection::{Keys, Selection, fits_shell, shell_word};
 pub use transfer::Transfer;

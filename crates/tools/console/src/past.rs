@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::time::Instant;
 
 use bulk::revert::history::Change;
-use bulk::{Backup, Exported, SnapshotFile, State};
+use bulk::{Backup, Coverage, Exported, SnapshotFile, State};
 use http::StatusCode;
 use kubernetes::registry::Registry;
 use serde::Deserialize;
@@ -122,20 +122,23 @@ impl Past {
     pub(crate) async fn at_time(&self, time: &str) -> Result<Exported> {
         let _guard = self.exporting.lock().await;
         let backup = self.backup()?;
-        let earlier_flags = match self.export(backup, &[format!("--at-time={time}")], Timeline::Named).await {
-            Err(bulk::Error::NotCovered { earlier_flags, .. }) => earlier_flags,
-            result => return Ok(result?.1),
+        let flags = [format!("--at-time={time}")];
+        let error = match self.export(backup, &flags, Timeline::Named).await {
+            Ok((_, exported)) => return Ok(exported),
+            Err(error) => error,
         };
 
-        let Some(flags) = earlier_flags else {
-            let advice = "Choose a later one. `etcdutl backup list` shows where it begins.";
-            return Err(Problem::new(
-                StatusCode::NOT_FOUND,
-                "The backup does not cover this moment.",
-                advice,
-            ));
-        };
-        Ok(self.export(backup, &flags, Timeline::Named).await?.1)
+        match backup.coverage(&flags).await {
+            Ok(Coverage::After { timeline, index }) => {
+                let flags = [format!("--timeline={timeline}"), format!("--at-index={index}")];
+                Ok(self.export(backup, &flags, Timeline::Named).await?.1)
+            }
+            Ok(Coverage::BeforeAll) => {
+                let advice = "Choose a later one. `etcdutl backup list` shows where it begins.";
+                Err(Problem::new(StatusCode::NOT_FOUND, "The backup does not cover this moment.", advice))
+            }
+            Ok(Coverage::Covered) | Err(_) => Err(error.into()),
+        }
     }
 
     /// Returns the log. One that reaches revision `needed` is not read again.

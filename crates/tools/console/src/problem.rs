@@ -96,7 +96,7 @@ const AUTH_NOT_ENABLED: &str = "authentication is not enabled";
 
 /// Returns whether a member has refused a call because authentication is off.
 pub fn is_auth_off(error: &client::Error) -> bool {
-    matches!(error, client::Error::Server(status) if status.message().contains(AUTH_NOT_ENABLED))
+    error.server_message().contains(AUTH_NOT_ENABLED)
 }
 
 /// Parts of the errors of etcd, with their explanations.
@@ -131,6 +131,12 @@ const KNOWN: &[(&str, StatusCode, &str, &str)] = &[
         StatusCode::UNAUTHORIZED,
         "The cluster rejects the token.",
         "Restart the console with a new `--auth-jwt-token`.",
+    ),
+    (
+        "invalid auth management",
+        StatusCode::CONFLICT,
+        "The request has failed: etcdserver: invalid auth management.",
+        "While authentication is on, the user root must exist and have the role root.",
     ),
     (
         "has been compacted",

@@ -1,6 +1,7 @@
 //! `etcdutl backup`: reads a continuous backup (docs/backup.md). This file opens it for the subcommands.
 
 mod changes;
+mod coverage;
 mod export;
 mod keygen;
 mod list;
@@ -33,6 +34,7 @@ pub static COMMAND: Command = Command {
               ETCDUTL_BACKUP_KEY_FILE and ETCDUTL_BACKUP_CLOUD_METADATA.",
     shared: ACCESS_FLAGS,
     subcommands: &[
+        &coverage::COMMAND,
         &export::COMMAND,
         &keygen::COMMAND,
         &list::COMMAND,

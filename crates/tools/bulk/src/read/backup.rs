@@ -18,11 +18,6 @@ use crate::{Error, Result};
 
 const INSTALL: &str = "install Balsa's etcdutl in the directory of etcdctl";
 
-// `etcdutl` has one exit code for all failures, so only these parts of its stderr tell this process the cause.
-const NOT_COVERED: &str = "does not cover";
-/// Precedes the flags that select the last state before a moment.
-const EARLIER_FLAGS: &str = "before it, use instead: ";
-
 /// A continuous backup, and how to get access.
 #[derive(Clone)]
 pub struct Backup {
@@ -46,6 +41,23 @@ pub struct Exported {
     /// What `etcdutl` has written to stderr.
     #[serde(skip)]
     pub remarks: String,
+}
+
+/// Where a moment lies among the states of a backup.
+#[derive(Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Coverage {
+    /// The backup has the state at this moment.
+    Covered,
+    /// The moment lies in a gap or after the end, and this is the last state before it.
+    After {
+        /// The number of the timeline.
+        timeline: u64,
+        /// The index of the last entry.
+        index: u64,
+    },
+    /// The backup begins later.
+    BeforeAll,
 }
 
 /// A span of `etcdutl backup list`.
@@ -101,6 +113,14 @@ impl Backup {
         run(&mut self.command("log", flags, dir.path()), convert).await
     }
 
+    /// Locates the moment that flags of `etcdutl backup export` select.
+    pub async fn coverage(&self, flags: &[String]) -> Result<Coverage> {
+        let mut coverage = None;
+        run(&mut self.command("coverage", flags, private_dir()?.path()), |line| coverage = Some(line))
+            .await?;
+        coverage.ok_or_else(|| unusable_etcdutl("no output"))
+    }
+
     /// Returns the hexadecimal IDs of the clusters whose history can be restored.
     pub async fn cluster_ids(&self) -> Result<Vec<String>> {
         let mut spans = Vec::<Listed>::new();
@@ -154,21 +174,8 @@ async fn run<T: DeserializeOwned>(command: &mut Command, mut each: impl FnMut(T)
     } else if stderr.is_empty() {
         Err(Error::Failed(format!("the backup cannot be read: etcdutl has ended with {}", output.status)))
     } else {
-        Err(parse_error(stderr))
+        Err(Error::Failed(stderr))
     }
-}
-
-/// Converts the stderr of a failed `etcdutl`.
-fn parse_error(stderr: String) -> Error {
-    if !stderr.contains(NOT_COVERED) {
-        return Error::Failed(stderr);
-    }
-
-    let earlier_flags = stderr
-        .lines()
-        .find_map(|line| line.split_once(EARLIER_FLAGS))
-        .map(|(_, flags)| Vec::from_iter(flags.split(' ').map(str::to_owned)));
-    Error::NotCovered { text: stderr, earlier_flags }
 }
 
 /// Returns whether this is how the `etcdutl` of Go etcd refuses the arguments of `backup`.

@@ -9,7 +9,7 @@ use mvcc::KvReader;
 use proto::etcdserverpb::{RangeRequest, RangeResponse};
 use proto::mvccpb::KeyValue;
 
-pub use self::backup::{Backup, Exported};
+pub use self::backup::{Backup, Coverage, Exported};
 pub use self::scan::Scan;
 pub use self::snapshot::SnapshotFile;
 use crate::{Error, Result};

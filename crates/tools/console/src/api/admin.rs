@@ -96,7 +96,10 @@ pub async fn execute(source: &Source, Request { step, password }: Request) -> Re
         Err(problem) if problem.is_timeout() => {
             Err(Problem { advice: "The change may still take effect. Look before you try again.", ..problem })
         }
-        Err(problem) if problem.status == StatusCode::BAD_GATEWAY => Err(explain_refusal(problem)),
+        Err(problem) if problem.status == StatusCode::BAD_GATEWAY => {
+            let advice = "Check the names, and reload the page to see what others have changed.";
+            Err(Problem { status: StatusCode::CONFLICT, advice, ..problem })
+        }
         Err(problem) => Err(problem),
     }
 }
@@ -107,14 +110,6 @@ async fn administered(source: &Source) -> Result<&Cluster> {
         return Err(Problem::new(StatusCode::FORBIDDEN, problem, "Restart it with `--allow-admin`."));
     }
     source.trusted().await
-}
-
-fn explain_refusal(problem: Problem) -> Problem {
-    let advice = match problem.problem.contains("invalid auth management") {
-        true => "While authentication is on, the user root must exist and have the role root.",
-        false => "Check the names, and reload the page to see what others have changed.",
-    };
-    Problem { status: StatusCode::CONFLICT, advice, ..problem }
 }
 
 async fn send(client: &Client, step: Step, password: String) -> Result<()> {
