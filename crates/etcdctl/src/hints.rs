@@ -68,17 +68,22 @@ const OF_SERVER: &[(&str, &str)] = &[
 
 /// Returns the next step after a command has failed. `command` is its first word.
 pub fn find(failure: &Failure, command: &str) -> Option<&'static str> {
-    let error = failure.text.as_deref().unwrap_or_default();
+    let error = failure.cause().map_or("", client::Error::server_message);
     // Go etcd passes on the error of its package `auth` in some calls.
     let is_denied = error.ends_with(DENIED) || error.ends_with("auth: permission denied");
     let of_role = (is_denied && ROOT_COMMANDS.contains(&command)).then_some(ROOT_ONLY);
     offline::hints::find(failure).or_else(|| of_files(failure)).or(of_role).or_else(|| of_server(error))
 }
 
-/// Returns the next step for an error that a server has sent, unless advice follows it, after a semicolon.
+/// Returns the next step for an error that a server has sent, unless the server has added its own after a semicolon.
 pub fn of_server(error: &str) -> Option<&'static str> {
     let lacks_advice = |part: &str| error.split_once(part).is_some_and(|(_, rest)| !rest.contains(';'));
     OF_SERVER.iter().find(|(part, _)| lacks_advice(part)).map(|(_, hint)| *hint)
+}
+
+/// Returns the failure for an error of etcd that this tool has found out by itself, with the same next step.
+pub fn as_of_server(code: i32, error: &str) -> Failure {
+    Failure { hint: of_server(error), ..Failure::new(code, error) }
 }
 
 fn of_files(failure: &Failure) -> Option<&'static str> {

@@ -111,7 +111,10 @@ async fn keep_alive(mut call: Call) -> Result<(), Failure> {
     if call.flags.is_on("once") {
         let response = session.client.lease_keep_alive_once(id).await.map_err(failed)?;
         if response.ttl <= 0 {
-            return Err(Failure::new(code::CONNECTION, "etcdserver: requested lease not found"));
+            return Err(crate::hints::as_of_server(
+                code::CONNECTION,
+                "etcdserver: requested lease not found",
+            ));
         }
         return session.show(&Output::LeaseKeepAlive(&response));
     }

@@ -153,7 +153,7 @@ impl Mirror {
                 }
                 Stop::Compacted => {
                     eprintln!("Changes may be lost. To compare all keys instead, use --resync.");
-                    return Err(Failure::new(code::GENERAL, COMPACTED));
+                    return Err(crate::hints::as_of_server(code::GENERAL, COMPACTED));
                 }
                 Stop::Failed(failure) => {
                     if self.revision.get() > 0 {

@@ -305,17 +305,19 @@ fn keys(flags: &Flags, args: &[Bytes]) -> Result<Keys, Failure> {
 
 /// Adds what to do to an error of the cluster.
 pub fn explain(error: Error) -> Failure {
-    let advice = match &error {
+    let advice = match error {
         Error::Reported => return Failure::silent(code::GENERAL),
-        error if error.is_denied() => {
+        _ if error.is_denied() => {
             "the user must be permitted to read all chosen keys, and to write those that differ. Choose fewer keys or \
              another --user; --dry-run and -w yaml only read"
         }
-        error if error.has(USER_NAME_EMPTY) => "give --user, or --cert and --key",
-        error if error.is_compacted() => "use --backup-url or --snapshot",
-        error if error.is_transient() => {
+        _ if error.has(USER_NAME_EMPTY) => "give --user, or --cert and --key",
+        _ if error.is_compacted() => "use --backup-url or --snapshot",
+        _ if error.is_transient() => {
             "check --endpoints and `etcdctl endpoint health`, or raise --command-timeout"
         }
+        // The client's error gets the hint that it has in other commands.
+        Error::Cluster(error) => return error.into(),
         _ => return error.into(),
     };
     Failure::new(code::GENERAL, format!("{error}; {advice}")).with_source(error)

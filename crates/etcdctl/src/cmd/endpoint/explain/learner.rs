@@ -74,7 +74,7 @@ pub async fn wait_comparable(client: &Client, endpoint: &str, revision: i64) -> 
         && error.kind() != ErrorKind::FutureRevision
     {
         // The client may retry the refusal of Go etcd 3.5 until it times out. Only Balsa has the health page.
-        let is_unsupported = error.to_string().contains(NOT_FOR_LEARNER)
+        let is_unsupported = error.server_message().contains(NOT_FOR_LEARNER)
             || (error.kind() == ErrorKind::Timeout && data_health(client).await.is_none());
         if is_unsupported {
             return Ok(false);
