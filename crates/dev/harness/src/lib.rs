@@ -18,6 +18,7 @@ pub mod load;
 pub mod proxy;
 pub mod recording;
 pub mod replace;
+pub mod retries;
 pub mod server;
 pub mod small_disk;
 

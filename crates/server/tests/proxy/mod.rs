@@ -2,8 +2,6 @@
 #![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 mod auth;
-#[path = "../../../client/tests/retries/calls.rs"]
-mod client_calls;
 mod distance;
 mod fixture;
 mod forwarding;
@@ -31,9 +29,12 @@ impl Deref for ProxiedClient {
     }
 }
 
-/// Returns a client for [`client_calls`] that reaches the endpoints through a gRPC proxy.
-async fn reach(options: Options) -> ProxiedClient {
-    let proxy = Proxy::start("grpc-proxy", &options.endpoints.join(","), &[]);
-    let client = Client::connect(Options { endpoints: vec![proxy.endpoint()], ..options }).await.unwrap();
-    ProxiedClient { client, _proxy: proxy }
+impl harness::retries::Route for ProxiedClient {
+    async fn reach(options: Options) -> ProxiedClient {
+        let proxy = Proxy::start("grpc-proxy", &options.endpoints.join(","), &[]);
+        let client = Client::connect(Options { endpoints: vec![proxy.endpoint()], ..options }).await.unwrap();
+        ProxiedClient { client, _proxy: proxy }
+    }
 }
+
+harness::retry_tests!(ProxiedClient);

@@ -1,19 +1,18 @@
 //! Which calls are repeated after which errors, and how the client finds an endpoint that works.
 #![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
-mod calls;
-
 use std::sync::{Arc, Mutex};
 
 use client::{Client, Options};
 use tokio::net::TcpSocket;
 
-use calls::{call, connect};
 use fixtures::scripted_server::{Reply, Script, Server, serve};
+use harness::retries::{self, call};
 
-/// Returns a client that connects directly to the endpoints.
-async fn reach(options: Options) -> Box<Client> {
-    Box::new(Client::connect(options).await.unwrap())
+harness::retry_tests!(Box<Client>);
+
+async fn connect(options: Options) -> Box<Client> {
+    retries::connect(options).await
 }
 
 #[tokio::test]
