@@ -308,6 +308,9 @@ impl Build<'_> {
             "LICENSE",
             "docs",
             "deploy",
+            "examples",
+            "crates/client/README.md",
+            "crates/client/examples",
             "packaging",
         ];
         let files = output(
