@@ -122,23 +122,22 @@ impl Past {
     pub(crate) async fn at_time(&self, time: &str) -> Result<Exported> {
         let _guard = self.exporting.lock().await;
         let backup = self.backup()?;
-        let flags = [format!("--at-time={time}")];
-        let error = match self.export(backup, &flags, Timeline::Named).await {
-            Ok((_, exported)) => return Ok(exported),
-            Err(error) => error,
-        };
-
-        match backup.coverage(&flags).await {
-            Ok(Coverage::After { timeline, index }) => {
-                let flags = [format!("--timeline={timeline}"), format!("--at-index={index}")];
-                Ok(self.export(backup, &flags, Timeline::Named).await?.1)
+        let at_time = vec![format!("--at-time={time}")];
+        let flags = match backup.coverage(&at_time).await? {
+            Coverage::Covered => at_time,
+            Coverage::After { timeline, index } => {
+                vec![format!("--timeline={timeline}"), format!("--at-index={index}")]
             }
-            Ok(Coverage::BeforeAll) => {
+            Coverage::BeforeAll => {
                 let advice = "Choose a later one. `etcdutl backup list` shows where it begins.";
-                Err(Problem::new(StatusCode::NOT_FOUND, "The backup does not cover this moment.", advice))
+                return Err(Problem::new(
+                    StatusCode::NOT_FOUND,
+                    "The backup does not cover this moment.",
+                    advice,
+                ));
             }
-            Ok(Coverage::Covered) | Err(_) => Err(error.into()),
-        }
+        };
+        Ok(self.export(backup, &flags, Timeline::Named).await?.1)
     }
 
     /// Returns the log. One that reaches revision `needed` is not read again.
