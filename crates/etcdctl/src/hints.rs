@@ -81,9 +81,9 @@ pub fn of_server(error: &str) -> Option<&'static str> {
     OF_SERVER.iter().find(|(part, _)| lacks_advice(part)).map(|(_, hint)| *hint)
 }
 
-/// Returns the failure for an error of etcd that this tool has found out by itself, with the same next step.
-pub fn as_of_server(code: i32, error: &str) -> Failure {
-    Failure { hint: of_server(error), ..Failure::new(code, error) }
+/// Adds the next step for an error of a server that `failure` only quotes.
+pub fn quoting(failure: Failure, error: &str) -> Failure {
+    Failure { hint: failure.hint.or(of_server(error)), ..failure }
 }
 
 fn of_files(failure: &Failure) -> Option<&'static str> {

@@ -101,17 +101,20 @@ async fn ask(client: &Client, target: &Target) -> Result<Option<Report>, QueryEr
 
 fn failure(results: &[Result<Option<Report>, QueryError>], login_error: Option<String>) -> Failure {
     let mut errors = results.iter().filter_map(|result| result.as_ref().err());
-    let text = match (errors.clone().find(|error| error.is_denial()), login_error) {
+    let failed = |text: String| Failure::new(code::GENERAL, printable(&text));
+    match (errors.clone().find(|error| error.is_denial()), login_error) {
         (Some(_), Some(error)) => {
-            format!("the cluster cannot check the password ({error}); run 'etcdctl diagnostic'")
+            failed(format!("the cluster cannot check the password ({error}); run 'etcdctl diagnostic'"))
         }
-        (Some(error), None) => format!("clients needs a --user or --cert with the role root ({error})"),
+        (Some(error), None) => {
+            let failure = failed(format!("clients needs a --user or --cert with the role root ({error})"));
+            crate::hints::quoting(failure, &error.text)
+        }
         (None, _) => {
             let error = errors.next().map(ToString::to_string).unwrap_or_default();
-            format!("no member responds ({error}); check --endpoints")
+            failed(format!("no member responds ({error}); check --endpoints"))
         }
-    };
-    Failure::new(code::GENERAL, printable(&text))
+    }
 }
 
 fn lines(members: &[Member], flags: &Flags) -> Vec<String> {

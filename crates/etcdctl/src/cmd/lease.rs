@@ -111,10 +111,8 @@ async fn keep_alive(mut call: Call) -> Result<(), Failure> {
     if call.flags.is_on("once") {
         let response = session.client.lease_keep_alive_once(id).await.map_err(failed)?;
         if response.ttl <= 0 {
-            return Err(crate::hints::as_of_server(
-                code::CONNECTION,
-                "etcdserver: requested lease not found",
-            ));
+            let error = "etcdserver: requested lease not found";
+            return Err(crate::hints::quoting(Failure::new(code::CONNECTION, error), error));
         }
         return session.show(&Output::LeaseKeepAlive(&response));
     }

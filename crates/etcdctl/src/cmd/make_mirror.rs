@@ -153,7 +153,7 @@ impl Mirror {
                 }
                 Stop::Compacted => {
                     eprintln!("Changes may be lost. To compare all keys instead, use --resync.");
-                    return Err(crate::hints::as_of_server(code::GENERAL, COMPACTED));
+                    return Err(crate::hints::quoting(Failure::new(code::GENERAL, COMPACTED), COMPACTED));
                 }
                 Stop::Failed(failure) => {
                     if self.revision.get() > 0 {

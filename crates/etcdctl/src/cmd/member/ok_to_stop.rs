@@ -70,7 +70,8 @@ async fn run(mut call: Call) -> Result<(), Failure> {
     let is_json = global::is_json(&call.flags)?;
     let (client, login_error) = members::connect_with_deadline(&mut call).await?;
     if let Some(error) = login_error {
-        return Err(unchecked(&format!("the cluster cannot check the password ({error})")));
+        let failure = unchecked(&format!("the cluster cannot check the password ({error})"));
+        return Err(crate::hints::quoting(failure, &error));
     }
 
     let options =
@@ -81,7 +82,11 @@ async fn run(mut call: Call) -> Result<(), Failure> {
             .iter()
             .filter_map(|target| Some(format!(" ({}: {})", target.endpoint, target.client.as_ref().err()?)));
         let failure = unchecked(&format!("cannot list the members: {error}{}", String::from_iter(causes)));
-        return Err(if report.has_timeouts() { failure.with_hint(members::DISTANCE_HINT) } else { failure });
+        return Err(if report.has_timeouts() {
+            failure.with_hint(members::DISTANCE_HINT)
+        } else {
+            crate::hints::quoting(failure, error)
+        });
     }
 
     let committed = committed_members(&client, &targets, &report).await;

@@ -320,5 +320,7 @@ pub fn explain(error: Error) -> Failure {
         Error::Cluster(error) => return error.into(),
         _ => return error.into(),
     };
+
+    // Wrapped in this source, the client's error gets no second advice from the hints.
     Failure::new(code::GENERAL, format!("{error}; {advice}")).with_source(error)
 }

@@ -87,8 +87,8 @@ async fn at(
         Err(error) => return Err(explain(error)),
     };
 
-    let oldest = state.oldest_revision(key).await?;
-    let latest = state.latest_revision(key).await?;
+    let oldest = state.oldest_revision(key).await.map_err(explain)?;
+    let latest = state.latest_revision(key).await.map_err(explain)?;
     let text = format!(
         "revision {revision} {problem}; the {what} has revisions {oldest} to {latest}. For others, {advice}"
     );

@@ -80,13 +80,14 @@ async fn top(mut call: Call) -> Result<(), Failure> {
     let mut sampler = Sampler::new(client, call.flags.list("metrics-url"), false);
 
     let failed = |text: String| Failure::new(code::GENERAL, printable(&text));
-    let denied = |Denied(error)| {
-        failed(match &login_error {
-            Some(error) => {
-                format!("the cluster cannot check the password ({error}); run 'etcdctl diagnostic'")
-            }
-            None => format!("top needs a --user or --cert with the role root ({error})"),
-        })
+    let denied = |Denied(error)| match &login_error {
+        Some(error) => {
+            failed(format!("the cluster cannot check the password ({error}); run 'etcdctl diagnostic'"))
+        }
+        None => {
+            let failure = failed(format!("top needs a --user or --cert with the role root ({error})"));
+            crate::hints::quoting(failure, &error)
+        }
     };
 
     if !is_json && !call.flags.is_on("once") && std::io::stdout().is_terminal() {

@@ -73,14 +73,14 @@ pub(super) fn has_moved(responses: &MemberResponses) -> bool {
 }
 
 pub(super) fn no_response(report: &Report) -> Finding {
-    let is_certificate_refused = report
-        .members
-        .iter()
-        .any(|member| member.responses.as_ref().is_err_and(|error| error.is_about_certificate));
-    let advice = if is_certificate_refused {
+    let errors = || report.members.iter().filter_map(|member| member.responses.as_ref().err());
+    let advice = if errors().any(|error| error.is_about_certificate) {
         format!(
             "A certificate is refused, as the errors below say. Check --cacert, --cert and --key. {RENEWAL}"
         )
+    } else if !report.survey.clusters.is_empty() && errors().any(|error| error.kind == client::ErrorKind::Tls)
+    {
+        "The settings of the connection do not fit, as the errors below say.".into()
     } else if report.survey.clusters.is_empty() {
         "Check --endpoints, and that this machine reaches them. A member that does not start says why in its last log lines.".into()
     } else {

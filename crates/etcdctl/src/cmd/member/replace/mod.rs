@@ -61,7 +61,8 @@ async fn run(mut call: Call) -> Result<(), Failure> {
             Ok(ControlFlow::Continue(())) => {}
             Err(Obstacle::Permanent(text)) => return Err(failure(&text)),
             Err(Obstacle::Temporary(text)) if !replacer.is_removed && start.elapsed() >= timeout => {
-                return Err(failure(&format!("{text}. Run the same command again to continue")));
+                let failure = failure(&format!("{text}. Run the same command again to continue"));
+                return Err(crate::hints::quoting(failure, &text));
             }
             Err(Obstacle::Temporary(text)) => {
                 if replacer.is_removed && text != shown {
