@@ -18,7 +18,7 @@ find_block() { # BEGINNING
     /^```$/ { if (is_found) { print NR; exit }; is_open = 0 }
     END { exit !is_found }' "$page") || { echo "no block with '$1' after '$heading'" >&2; return 1; }
   commands=$(head -n $((place - 1)) "$page" | tac | sed '/^```sh$/,$d' | tac | sed "${edit:-}")
-  expected=$(tail -n +$((place + 1)) "$page" | sed -n '1{/^```text$/!q; d}; /^```$/q; p')
+  expected=$(sed -n "1,${place}d; $((place + 1))"'{/^```text$/!q; d}; /^```$/q; p' "$page")
 }
 
 # Leaves out log lines, and the padding of columns, whose width depends on their content.
