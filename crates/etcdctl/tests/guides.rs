@@ -60,10 +60,26 @@ etcdctl put app/color blue; etcdctl put app/db/host db1; etcdctl put app/size 3
 #[test]
 #[ignore = "external: jq, user namespaces"]
 fn pages_on_installation_and_tools_show_real_outputs() {
-    check(include_str!("../../../docs/install.md"));
-    check(
-        &(MEMBER_WITH_KEYS.to_owned() + &guide::exercise(include_str!("../../../docs/tools.md"), "etcdctl")),
-    );
+    // `docker exec etcd COMMAND` runs the command here.
+    let docker = "```sh\ndocker() { \"${@:3}\"; }\n```\n";
+    check(&[MEMBER_WITH_KEYS, docker, include_str!("../../../docs/install.md")].concat());
+
+    // The later sections need a cluster, so a nightly test of etcdutl checks them.
+    let tools = include_str!("../../../docs/tools.md");
+    let (on_keys, _) = tools.split_once("### Reading Kubernetes objects").expect("the section");
+    check(&[MEMBER_WITH_KEYS, on_keys].concat());
+}
+
+#[test]
+#[ignore = "external: jq, user namespaces"]
+fn page_on_compose_shows_real_outputs() {
+    let member_at_the_published_ports = "```sh
+etcd --listen-client-urls=http://127.0.0.1:12379,http://127.0.0.1:22379,http://127.0.0.1:32379 \\
+  --advertise-client-urls=http://127.0.0.1:12379 2> etcd.log &
+until etcdctl --endpoints=127.0.0.1:12379 endpoint health; do sleep 1; done
+```
+";
+    check(&[member_at_the_published_ports, include_str!("../../../deploy/README.md")].concat());
 }
 
 #[test]

@@ -130,6 +130,12 @@ pub fn etcdutl(program: &Path) -> PathBuf {
     sibling_binary(program, "etcdutl")
 }
 
+/// Like [`etcdctl`], for `benchmark`.
+#[must_use]
+pub fn benchmark(program: &Path) -> PathBuf {
+    sibling_binary(program, "benchmark")
+}
+
 /// Returns the path of the binary `name` next to `other`, and builds it if it is missing. An existing
 /// binary is not rebuilt, so it may be stale.
 fn sibling_binary(other: &Path, name: &str) -> PathBuf {

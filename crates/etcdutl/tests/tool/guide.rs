@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use cluster::reference::{self, Reference};
 use cluster::{external, guide, timers};
 
 use super::fixture::{balsa, etcdctl, etcdutl};
@@ -16,12 +17,13 @@ pub fn check(document: &str) {
 }
 
 /// Checks the outputs on a page in `docs`. The script of the same name in the folder `guide` stages what the page is
-/// about on a cluster of `etcdutl init`, and runs the page's commands.
-fn follow(page: &str) {
+/// about on test hosts, and runs the page's commands. The script of a README has the name of its folder. `more_tools` are
+/// further programs on the script's path.
+fn follow(page: &str, more_tools: &[(&str, &Path)]) {
     for program in ["jq", "nsenter", "openssl"] {
         external::require_program(program);
     }
-    let name = page.rsplit('/').next().unwrap();
+    let name = page.trim_end_matches("/README").rsplit('/').next().unwrap();
     let settings = String::from_iter(timers::settings().map(|(name, value)| format!("{name}: {value}\n")));
     let scripts = format!("{}/tests/tool/guide", env!("CARGO_MANIFEST_DIR"));
     let script = format!(
@@ -33,7 +35,7 @@ fn follow(page: &str) {
 
     let dir = tempfile::tempdir().unwrap();
     let tools = [("etcd", &*balsa()), ("etcdctl", &*etcdctl()), ("etcdutl", etcdutl())];
-    let output = guide::run(&script, &tools, dir.path());
+    let output = guide::run(&script, &[&tools[..], more_tools].concat(), dir.path());
     let [out, err] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
     assert!(output.status.success() && out.ends_with("the script is complete\n"), "{out}\n{err}");
 }
@@ -43,7 +45,7 @@ macro_rules! pages {
         #[test]
         #[ignore = "external: jq, openssl, user namespaces"]
         fn $test() {
-            follow($page);
+            follow($page, &[]);
         }
     )*};
 }
@@ -66,6 +68,30 @@ pages! {
     nightly_runbook_resumes_a_failing_backup: "runbooks/failing-backup",
     nightly_runbook_shows_why_a_member_waits: "runbooks/waiting-member",
     nightly_runbook_ends_a_split_brain: "runbooks/split-brain",
+}
+
+#[test]
+#[ignore = "external: jq, openssl, user namespaces"]
+fn nightly_page_on_tools_shows_real_outputs() {
+    follow("tools", &[("benchmark", &*reference::benchmark(etcdutl()))]);
+}
+
+/// Go etcd 3.5 has the v2 API, and needs an emulated version.
+fn follow_beside_go(page: &str) {
+    let go = Reference::etcd_3_5_1(env!("CARGO_TARGET_TMPDIR"));
+    follow(page, &[("go-etcd", &*go.etcd)]);
+}
+
+#[test]
+#[ignore = "external: curl, Go etcd, jq, openssl, user namespaces"]
+fn nightly_switching_guide_shows_real_outputs() {
+    follow_beside_go("switching");
+}
+
+#[test]
+#[ignore = "external: curl, Go etcd, jq, openssl, user namespaces"]
+fn nightly_evaluation_guide_shows_real_outputs() {
+    follow_beside_go("evaluate");
 }
 
 #[test]

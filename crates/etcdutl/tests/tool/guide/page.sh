@@ -5,6 +5,10 @@ export ETCDCTL_COMMAND_TIMEOUT=15s ETCDCTL_DIAL_TIMEOUT=15s
 heading=
 touch compared
 
+# Blocks in lists are indented.
+awk '/^ +```[a-z]/ { indent = index($0, "`") - 1 } { print substr($0, indent + 1) } /^ +```$/ { indent = 0 }' "$page" > page.md
+page=$PWD/page.md
+
 # Makes `shown` search from this heading on.
 section() { heading=$1; }
 
@@ -73,6 +77,30 @@ start_cluster() { # [SETTING...]
   start $(seq "${size:-3}")
   soon etcdctl endpoint health
   soon etcdutl backup verify
+}
+
+# Installs three members without TLS, as Go etcd can run them too. Their names are m1 to m3, or those in `names`.
+install_plain_cluster() { # [SETTING...]
+  local n name
+  read -ra name <<< "- ${names:-m1 m2 m3}"
+  for n in 1 2 3; do
+    on "10.0.0.$n" 'rm -f /etc/etcd/*'
+    configure $n "name: ${name[n]}" "data-dir: /var/lib/etcd/${name[n]}" "$settings" "$@" \
+      'listen-client-urls: http://0.0.0.0:2379' "advertise-client-urls: http://10.0.0.$n:2379" \
+      'listen-peer-urls: http://0.0.0.0:2380' "initial-advertise-peer-urls: http://10.0.0.$n:2380" \
+      "initial-cluster: ${name[1]}=http://10.0.0.1:2380,${name[2]}=http://10.0.0.2:2380,${name[3]}=http://10.0.0.3:2380"
+  done
+  export ETCDCTL_ENDPOINTS=http://10.0.0.1:2379,http://10.0.0.2:2379,http://10.0.0.3:2379
+}
+
+configure() { # NUMBER SETTING...
+  printf '%s\n' "${@:2}" >> "hosts/10.0.0.$1/etc/etcd/etcd.conf.yml"
+}
+
+# Like `start`, with the program `go-etcd`.
+start_go() { # NUMBER...
+  mkdir -p go && ln -sf "$(command -v go-etcd)" go/etcd
+  PATH=$PWD/go:$PATH start "$@"
 }
 
 wait_for_backup() {
