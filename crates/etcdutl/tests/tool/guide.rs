@@ -68,6 +68,8 @@ pages! {
     nightly_runbook_resumes_a_failing_backup: "runbooks/failing-backup",
     nightly_runbook_shows_why_a_member_waits: "runbooks/waiting-member",
     nightly_runbook_ends_a_split_brain: "runbooks/split-brain",
+    nightly_api_server_guide_shows_real_outputs: "kube-apiserver",
+    nightly_patroni_guide_shows_real_outputs: "patroni",
 }
 
 #[test]
