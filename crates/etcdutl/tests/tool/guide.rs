@@ -70,6 +70,7 @@ pages! {
     nightly_runbook_ends_a_split_brain: "runbooks/split-brain",
     nightly_api_server_guide_shows_real_outputs: "kube-apiserver",
     nightly_patroni_guide_shows_real_outputs: "patroni",
+    nightly_chart_guide_shows_real_outputs: "../deploy/helm/balsa/README",
 }
 
 #[test]
@@ -94,6 +95,18 @@ fn nightly_switching_guide_shows_real_outputs() {
 #[ignore = "external: curl, Go etcd, jq, openssl, user namespaces"]
 fn nightly_evaluation_guide_shows_real_outputs() {
     follow_beside_go("evaluate");
+}
+
+#[test]
+#[ignore = "external: curl, Go etcd, jq, openssl, user namespaces"]
+fn nightly_guide_for_data_in_the_chart_shows_real_outputs() {
+    follow_beside_go("kubernetes-data");
+}
+
+#[test]
+#[ignore = "external: curl, Go etcd, jq, openssl, user namespaces"]
+fn nightly_bitnami_guide_shows_real_outputs() {
+    follow_beside_go("../deploy/helm/bitnami/README");
 }
 
 #[test]
