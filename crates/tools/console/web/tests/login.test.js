@@ -248,11 +248,13 @@ test("unread answers hold back only their user, and end with their session", asy
   put("/team/nested", `${"[".repeat(100)}${"0,".repeat(70_000)}0${"]".repeat(100)}`);
   const { url } = await serve(t, SHARED);
   const [first, second, root] = [await logIn(url, "ann"), await logIn(url, "ann"), await logIn(url, "root")];
-  const unread = [];
-  for (let n = 0; n < 6; n++) {
-    const sent = request(`${url}api/value`, { method: "POST", headers: first, ca, agent: false });
-    unread.push((await once(sent.end('{"key":"/team/nested"}'), "response"))[0]);
-  }
+  // One after the other, the first answer could time out before the last is ready.
+  const unread = await Promise.all(
+    Array.from({ length: 6 }, async () => {
+      const sent = request(`${url}api/value`, { method: "POST", headers: first, ca, agent: false });
+      return (await once(sent.end('{"key":"/team/nested"}'), "response"))[0];
+    }),
+  );
 
   let isAnswered = false;
   const waiting = ask(url, "session", {}, second).finally(() => (isAnswered = true));
