@@ -81,8 +81,11 @@ def write_layer(path: Path, binaries: list[Path]) -> str:
     with tarfile.open(path, "w", dereference=True) as layer:
         for binary in binaries:
             layer.add(binary, f"usr/local/bin/{binary.name}")
-        for library in set(re.findall(r"(/\S+) \(0x", linkage)):
-            layer.add(library)
+        for loader in set(re.findall(r"^\s+(/\S+) \(0x", linkage, re.MULTILINE)):
+            layer.add(loader)
+        # The image has no cache of the loader, so a library that lies with a compiler would not be found there.
+        for name, library in set(re.findall(r"(\S+) => (/\S+) \(0x", linkage)):
+            layer.add(library, f"usr/lib/{name}")
     with path.open("rb") as file:
         return hashlib.file_digest(file, "sha256").hexdigest()
 
