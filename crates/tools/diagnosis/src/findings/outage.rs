@@ -84,9 +84,10 @@ pub(super) fn no_response(report: &Report) -> Finding {
     } else if report.survey.clusters.is_empty() {
         "Check --endpoints, and that this machine reaches them. A member that does not start says why in its last log lines.".into()
     } else {
-        "Members run, because a peer port answers, but they serve no clients without a quorum. Start the others. If a \
-             majority is lost for good, see `etcdutl recover --help`."
-                .into()
+        "Members run, because a peer port answers. If the errors below name a failed handshake, their logs have the \
+         reason. Otherwise they may lack a quorum: start the others. If a majority is lost for good, see \
+         `etcdutl recover --help`."
+            .into()
     };
 
     let problem =
