@@ -11,7 +11,7 @@ use settings::{ClusterState, Config};
 
 use crate::env::Env;
 use crate::files::{create_data_dir, prepare_dirs};
-use crate::initial::{initial_members, new_cluster, own_member, wait_for_dns};
+use crate::initial::{initial_members, new_cluster, own_member, with_dns_wait};
 use crate::open::Opener;
 use crate::wait::{Obstacle, Outcome, Ports, Wait};
 use crate::{Error, discovery, emulation, join, old_peers};
@@ -99,6 +99,6 @@ pub(crate) fn plan_first_start(config: &Config, joined: Option<&Cluster>) -> Res
 
     let initial = initial_members(config)?;
     own_member(&initial, config)?;
-    let member = join::match_members(&initial, cluster, &config.name, &wait_for_dns())?.id;
+    let member = with_dns_wait(|retry| join::match_members(&initial, cluster, &config.name, retry))?.id;
     Ok(FirstStart::Join(Ids { member, cluster: cluster.id }))
 }

@@ -34,18 +34,38 @@ pub fn initial_members(config: &Config) -> Result<Vec<store::Member>, Error> {
 }
 
 pub(crate) fn check_advertised(config: &Config, own: &store::Member) -> Result<(), Error> {
-    replica::bootstrap::check_advertised(
-        own,
-        &config.advertise_peer_urls,
-        nonblocking::net::lookup_blocking,
-        &wait_for_dns(),
-    )
-    .map_err(Error::InitialCluster)
+    with_dns_wait(|retry| {
+        replica::bootstrap::check_advertised(
+            own,
+            &config.advertise_peer_urls,
+            nonblocking::net::lookup_blocking,
+            retry,
+        )
+        .map_err(Error::InitialCluster)
+    })
+}
+
+/// Runs a check that resolves host names. If its last lookup got no thread, the error [says so](Error::lacks_threads).
+pub(crate) fn with_dns_wait<T>(
+    check: impl FnOnce(replica::bootstrap::Retry<'_>) -> Result<T, Error>,
+) -> Result<T, Error> {
+    let wait = wait_for_dns();
+    let lacks_threads = std::cell::Cell::new(false);
+    let result = check(&|url, error| {
+        let is_repeated = wait(url, error);
+        lacks_threads.set(!is_repeated && nonblocking::blocking::is_lack_of_threads(error));
+        is_repeated
+    });
+
+    result.map_err(|error| match lacks_threads.get() {
+        true => Error::other(std::io::Error::new(std::io::ErrorKind::WouldBlock, error.to_string())),
+        false => error,
+    })
 }
 
 /// Returns an [`replica::bootstrap::Retry`] that waits for host names as long as etcd does. The name of a new pod appears in DNS
 /// only some time after its start. Blocks the thread, which has no other work during the start.
-pub(crate) fn wait_for_dns() -> impl Fn(&golang::Url, &std::io::Error) -> bool {
+fn wait_for_dns() -> impl Fn(&golang::Url, &std::io::Error) -> bool {
     let deadline = Instant::now() + replica::bootstrap::RESOLVE_TIMEOUT;
     move |url, error| {
         let is_repeated = Instant::now() < deadline;

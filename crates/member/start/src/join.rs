@@ -12,7 +12,7 @@ use settings::Config;
 use store::{Member, Version};
 
 use crate::Error;
-use crate::initial::{initial_members, own_member, wait_for_dns};
+use crate::initial::{initial_members, own_member, with_dns_wait};
 
 /// Timeout of a request for the members of a running cluster.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -41,7 +41,7 @@ pub async fn find(config: &Config, dialer: &Dialer) -> Result<Cluster, Error> {
     let is_acceptable = |cluster: &Cluster| is_expected(&local, cluster, &config.name);
     let found = rpc_client::cluster(dialer, &others, CLUSTER_TIMEOUT, true, is_acceptable).await;
     let cluster = found.map_err(|error| Error::NoAnswer(error.to_string()))?;
-    let own = match_members(&local, &cluster, &config.name, &wait_for_dns())?;
+    let own = with_dns_wait(|retry| match_members(&local, &cluster, &config.name, retry))?;
     if !is_compatible(&cluster, own.id, config, dialer).await {
         return Err(Error::Incompatible);
     }
