@@ -1,4 +1,4 @@
-# Builds the image from source: docker build -f Containerfile -t balsa:0.2.0 -t localhost/balsa/etcd:3.7.5-balsa.0.2.0 .
+# Builds the image from source: docker build -f Containerfile -t balsa:0.3.0 -t localhost/balsa/etcd:3.7.5-balsa.0.3.0 .
 # `cargo xtask dist` builds one with the same layout and settings, without Docker.
 FROM docker.io/library/rust:1-bookworm AS build
 WORKDIR /src

@@ -3,7 +3,7 @@
 name: balsa
 
 x-member: &member
-  image: ${BALSA_IMAGE:-balsa:0.2.0}
+  image: ${BALSA_IMAGE:-balsa:0.3.0}
   # This user owns /var/lib/etcd in the image, and therefore a new volume.
   user: "65532:65532"
   read_only: true

@@ -2,8 +2,8 @@ apiVersion: v2
 name: balsa
 description: An etcd cluster that adds, replaces and removes its own members
 type: application
-version: 0.2.0
-appVersion: 0.2.0
+version: 0.3.0
+appVersion: 0.3.0
 # The image has no shell, so the preStop hook needs the sleep action.
 kubeVersion: ">=1.30.0-0"
 keywords: [etcd, key-value, raft]

@@ -8,7 +8,7 @@ global:
 image:
   registry: registry.example.com
   repository: balsa
-  tag: "0.2.0"
+  tag: "0.3.0"
   digest: ""
 
 # These are arguments, because a list in extraEnvVars would replace your own.
