@@ -62,9 +62,19 @@ pub fn others_with_variable(variable: &[u8]) -> BTreeSet<i32> {
         .collect()
 }
 
-/// Like [`terminate`], for processes whose parent has died. Blocks the thread.
-pub fn terminate_orphans(pids: BTreeSet<i32>, grace_period: Duration) {
-    let deadline = Instant::now() + grace_period;
+/// Blocks the thread until all threads of an exiting process have ended, or until `deadline`.
+pub fn wait_for_exit(pid: i32, deadline: Instant) {
+    let has_exited = || match fs::read_to_string(format!("/proc/{pid}/status")) {
+        Ok(status) => status.contains("\nState:\tZ") && status.contains("\nThreads:\t1\n"),
+        Err(_) => true,
+    };
+    while !has_exited() && Instant::now() < deadline {
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+/// Like [`terminate`], for processes whose parent has died, with SIGKILL at `deadline`. Blocks the thread.
+pub fn terminate_orphans(pids: BTreeSet<i32>, deadline: Instant) {
     let mut tree = freeze(pids);
     send_all(&tree, Signal::TERM);
     send_all(&tree, Signal::CONT);

@@ -11,7 +11,7 @@ use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 use std::process::Stdio;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
@@ -37,7 +37,8 @@ impl Watchdog {
             std::env::current_exe()?
         };
         let mut command = Command::new(program);
-        command.env(KEY_VARIABLE, OsStr::from_bytes(key)).arg(grace_period.as_millis().to_string());
+        command.env(KEY_VARIABLE, OsStr::from_bytes(key));
+        command.arg(grace_period.as_millis().to_string()).arg(std::process::id().to_string());
         // In a process group of its own, it gets no signals from the terminal.
         command.arg0(NAME).process_group(0).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
         command.spawn().map(Watchdog)
@@ -67,8 +68,10 @@ pub fn is_this_process() -> bool {
 
 /// Waits for the end of etcdctl, and then ends its command.
 pub fn run() {
-    let grace_ms = std::env::args().nth(1).and_then(|text| text.parse().ok());
-    let Some((grace_ms, key)) = grace_ms.zip(std::env::var_os(KEY_VARIABLE)) else { return };
+    let argument = |nth| std::env::args().nth(nth).unwrap_or_default();
+    let Ok(grace_ms) = argument(1).parse() else { return };
+    let Ok(etcdctl) = argument(2).parse() else { return };
+    let Some(key) = std::env::var_os(KEY_VARIABLE) else { return };
 
     let command = match io::read_to_string(io::stdin()).unwrap_or_default().parse() {
         Ok(pid) => BTreeSet::from([pid]),
@@ -76,5 +79,10 @@ pub fn run() {
             process_tree::others_with_variable(&[KEY_VARIABLE.as_bytes(), b"=", key.as_bytes()].concat())
         }
     };
-    process_tree::terminate_orphans(command, Duration::from_millis(grace_ms));
+    let deadline = Instant::now() + Duration::from_millis(grace_ms);
+
+    // The pipe closes before etcdctl's exit is complete. If that exit then found a stopped process in its group, the kernel
+    // would send the whole group SIGHUP, and the command would end without running its handler for SIGTERM.
+    process_tree::wait_for_exit(etcdctl, deadline);
+    process_tree::terminate_orphans(command, deadline);
 }

@@ -120,20 +120,47 @@ fn orphan_that_ignores_sigterm_is_killed_when_etcdctl_is_killed() {
     assert_eq!(output_after_sigkill(script), "");
 }
 
+/// Runs a watchdog that finds its pipe closed and empty. It takes the process `etcdctl` for its parent.
+#[cfg(target_os = "linux")]
+fn run_watchdog(key: &str, etcdctl: u32) {
+    let script = format!(r#"exec -a lock-watchdog "$0" 20000 {etcdctl} < /dev/null"#);
+    process::run(process::command("bash").args(["-c", &script, ETCDCTL]).env("ETCD_LOCK_KEY", key)).unwrap();
+}
+
+#[cfg(target_os = "linux")]
+fn start_command_of_lock(key: &str) -> std::process::Child {
+    let command = process::command("sleep").arg("30").env("ETCD_LOCK_KEY", key).spawn().unwrap();
+    let has_started = || fs::read_to_string(format!("/proc/{}/comm", command.id())).unwrap() == "sleep\n";
+    eventually("the command runs", has_started);
+    command
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn watchdog_waits_until_the_exit_of_etcdctl_is_complete() {
+    use std::os::unix::process::ExitStatusExt;
+
+    let key = format!("slow-exit/{}", std::process::id());
+    let mut command = start_command_of_lock(&key);
+    let mut etcdctl = process::command("sleep").arg("1").spawn().unwrap();
+
+    run_watchdog(&key, etcdctl.id());
+    assert!(etcdctl.try_wait().unwrap().is_some(), "the watchdog has acted too early");
+    assert_eq!(command.wait().unwrap().signal(), Some(15));
+}
+
 #[test]
 #[cfg(target_os = "linux")]
 fn command_ends_if_etcdctl_is_killed_before_it_has_told_its_watchdog() {
     use std::os::unix::process::ExitStatusExt;
 
     let key = format!("job/{}", std::process::id());
-    let sleep = |key: &str| process::command("sleep").arg("30").env("ETCD_LOCK_KEY", key).spawn().unwrap();
-    let (mut own, mut other) = (sleep(&key), sleep(&format!("{key}0")));
-    let has_started = || fs::read_to_string(format!("/proc/{}/comm", own.id())).unwrap() == "sleep\n";
-    eventually("the command runs", has_started);
+    let mut own = start_command_of_lock(&key);
+    let mut other = start_command_of_lock(&format!("{key}0"));
+    let mut etcdctl = process::command("sleep").arg("0").spawn().unwrap();
+    etcdctl.wait().unwrap();
 
-    let start_watchdog = r#"exec -a lock-watchdog "$0" 20000 < /dev/null"#;
-    process::run(process::command("bash").args(["-c", start_watchdog, ETCDCTL]).env("ETCD_LOCK_KEY", &key))
-        .unwrap();
+    run_watchdog(&key, etcdctl.id());
     assert_eq!(own.wait().unwrap().signal(), Some(15));
     assert_eq!(other.try_wait().unwrap(), None);
     other.kill().unwrap();
