@@ -24,6 +24,9 @@ const NAME: &str = "lock-watchdog";
 /// The variable in which the command gets the key of its lock.
 pub const KEY_VARIABLE: &str = "ETCD_LOCK_KEY";
 
+/// The time for a script or `sudo` to exit after etcdctl. If it leads the process group, its exit also causes SIGHUP.
+const WRAPPER_EXIT_TIME: Duration = Duration::from_millis(50);
+
 /// A running watchdog.
 pub struct Watchdog(Child);
 
@@ -84,5 +87,6 @@ pub fn run() {
     // The pipe closes before etcdctl's exit is complete. If that exit then found a stopped process in its group, the kernel
     // would send the whole group SIGHUP, and the command would end without running its handler for SIGTERM.
     process_tree::wait_for_exit(etcdctl, deadline);
+    std::thread::sleep(WRAPPER_EXIT_TIME);
     process_tree::terminate_orphans(command, deadline);
 }
