@@ -4,7 +4,8 @@
 //! kernel knows nothing of the lead, so waits are cut into short pieces, after which their callers read the clock again.
 //!
 //! Nothing here may use a lock or a clock of `std`, which would call these functions again.
-#![cfg(all(target_os = "linux", target_env = "gnu", target_pointer_width = "64"))]
+// `cargo test --all-targets` builds a test program despite `test = false`. With these functions, it would abort at once.
+#![cfg(all(target_os = "linux", target_env = "gnu", target_pointer_width = "64", not(test)))]
 #![allow(unsafe_code, reason = "it replaces functions of the C library")]
 
 use std::ffi::{CStr, c_int, c_long, c_void};
