@@ -2,9 +2,10 @@
 //!
 //! The child has no process group of its own, because it must keep the terminal and its signals.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
-use std::{fs, io};
+use std::{fs, io, iter};
 
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use tokio::process::Child;
@@ -77,7 +78,7 @@ pub fn wait_for_exit(pid: i32, deadline: Instant) {
 pub fn terminate_orphans(pids: BTreeSet<i32>, deadline: Instant) {
     let mut tree = freeze(pids);
     send_all(&tree, Signal::TERM);
-    send_all(&tree, Signal::CONT);
+    resume(&tree);
 
     while !tree.is_empty() && Instant::now() < deadline {
         std::thread::sleep(POLL_INTERVAL);
@@ -100,6 +101,22 @@ fn freeze(roots: BTreeSet<i32>) -> BTreeSet<i32> {
             send(*pid, Signal::STOP);
         }
         frozen.extend(&tree);
+    }
+}
+
+/// Continues stopped processes, each before its parent. The exit of a parent can orphan a process group, such as that of
+/// `timeout`. If a member were still stopped, the kernel would send the group SIGHUP, and no handler for SIGTERM would run.
+fn resume(tree: &BTreeSet<i32>) {
+    let parents = BTreeMap::from_iter(living_processes());
+    let depth = |pid: i32| {
+        let ancestors = iter::successors(Some(pid), |pid| parents.get(pid).copied());
+        ancestors.take(tree.len()).take_while(|pid| tree.contains(pid)).count()
+    };
+
+    let mut pids = Vec::from_iter(tree.iter().copied());
+    pids.sort_by_cached_key(|pid| Reverse(depth(*pid)));
+    for pid in pids {
+        send(pid, Signal::CONT);
     }
 }
 

@@ -115,6 +115,15 @@ fn command_and_its_children_get_sigterm_when_etcdctl_is_killed() {
 
 #[test]
 #[cfg(target_os = "linux")]
+fn child_in_another_process_group_gets_sigterm_when_etcdctl_is_killed() {
+    // With many processes before it, the child is signaled long after its parent.
+    let script = r#"for _ in $(seq 200); do sleep 30 & done
+        timeout 30 sh -c "trap 'trap : TERM; echo terminated; exit' TERM; sleep 30 & : > runs; wait"; echo survived"#;
+    assert_eq!(output_after_sigkill(script), "terminated\n");
+}
+
+#[test]
+#[cfg(target_os = "linux")]
 fn orphan_that_ignores_sigterm_is_killed_when_etcdctl_is_killed() {
     let script = "(trap '' TERM; : > runs; sleep 30; echo child survived); echo survived";
     assert_eq!(output_after_sigkill(script), "");
