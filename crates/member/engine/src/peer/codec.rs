@@ -86,10 +86,16 @@ impl ChunkBuffer {
     pub fn frame_as_chunk(&mut self) {
         let len = self.len;
         self.copy(b"\r\n");
-        self.close();
+        // A short chunk stays one piece with its head, because rustls allocates for each write of several pieces.
+        if !self.done.is_empty() {
+            self.close();
+        }
 
+        let body_len = self.open.len();
         let _ = write!(self.open, "{len:x}\r\n");
-        self.len += self.open.len();
+        let head_len = self.open.len() - body_len;
+        self.open.rotate_right(head_len);
+        self.len += head_len;
         self.done.push_front(self.open.split().freeze());
     }
 

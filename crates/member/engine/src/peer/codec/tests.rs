@@ -149,6 +149,18 @@ fn long_entry_is_framed_as_a_chunk_without_a_copy() {
     assert_eq!(drain(out), [b"7531\r\na", &data[..], b"\r\n"].concat());
 }
 
+#[test]
+fn short_chunk_is_one_piece() {
+    let mut out = ChunkBuffer::default();
+    for _ in 0..2 {
+        out.add(&Bytes::from_static(b"a short message."));
+        out.frame_as_chunk();
+
+        assert_eq!(out.next_piece().as_deref(), Some(&b"10\r\na short message.\r\n"[..]));
+        assert!(out.is_empty());
+    }
+}
+
 fn messages() -> impl Strategy<Value = Vec<Message>> {
     let data = prop_oneof![Just(0), Just(1), Just(300), Just(SPLICE_BYTES), Just(70_000)];
     let part = (0..4_u64, 0..3_u64, prop::collection::vec(data, 0..4), any::<u64>());
