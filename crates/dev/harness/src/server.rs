@@ -94,16 +94,17 @@ impl Server {
         wait_for_log(text, || self.log())
     }
 
-    /// Runs etcdctl with the server's endpoint.
+    /// Runs etcdctl with the server's endpoint. It waits for a busy machine, unless `args` has a timeout.
     pub fn ctl(&self, args: &[&str], input: &str) -> CommandOutput {
         let endpoint = self.ports.endpoint();
-        let all: Vec<&str> = ["--endpoints", &endpoint].into_iter().chain(args.iter().copied()).collect();
+        let all: Vec<&str> =
+            [PATIENT, "--endpoints", &endpoint].into_iter().chain(args.iter().copied()).collect();
         run(etcdctl(), &all, input)
     }
 
     /// Runs an etcdctl command that must succeed, and returns its output.
     pub fn ctl_ok(&self, args: &[&str]) -> String {
-        let printed = self.ctl(&[&[PATIENT], args].concat(), "");
+        let printed = self.ctl(args, "");
         assert_eq!(printed.code, Some(0), "{args:?}: {}\n{}", printed.err, self.log());
         String::from_utf8_lossy(&printed.out).into_owned()
     }

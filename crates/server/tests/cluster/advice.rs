@@ -7,7 +7,7 @@ use super::repair::{damage_value, restart_falsified, start, wait_state, with_lag
 use harness::cluster::Cluster;
 use harness::proxy::Proxy;
 use harness::server::eventually;
-use harness::{balsa, etcdctl, go_etcd, run};
+use harness::{PATIENT, balsa, etcdctl, go_etcd, run};
 
 const VALUE: &str = "a value that will be damaged";
 
@@ -183,7 +183,7 @@ fn right_member_that_cannot_catch_up_is_removed_instead_of_marking_the_others() 
     for _ in 0..66 {
         let txn = format!("version(\"none\") = \"9\"\n\nput none {}\n\n\n", "x".repeat(1_000_000));
         let endpoint = cluster.members[1].endpoint();
-        assert_eq!(run(etcdctl(), &["txn", "--endpoints", &endpoint], &txn).code, Some(0));
+        assert_eq!(run(etcdctl(), &["txn", PATIENT, "--endpoints", &endpoint], &txn).code, Some(0));
     }
     cluster.put_many(1, "more", 120);
     for at in [1, 2] {
@@ -252,10 +252,10 @@ fn all_members_are_checked_through_one_balanced_address() {
         String::from_utf8(printed.out).expect("text")
     };
     for _ in 0..3 {
-        let report = through_gateway(&["diagnostic"]);
+        let report = through_gateway(&["diagnostic", PATIENT]);
         assert!(report.contains("Checked for 3 of 3") && !report.contains("CRITICAL"), "{report}");
     }
-    let samples = through_gateway(&["debug", "--once", "--interval=100ms"]);
+    let samples = through_gateway(&["debug", "--once", "--interval=100ms", PATIENT]);
     assert!(samples.contains("m3") && !samples.contains("no reply"), "{samples}");
 
     cluster.kill(2);

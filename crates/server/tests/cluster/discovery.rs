@@ -10,7 +10,7 @@ use harness::cluster::Cluster;
 use harness::namespace::Namespace;
 use harness::pki::{TestCa, Usage};
 use harness::server::eventually;
-use harness::{Member, Ports, balsa, etcdctl, free_port, go_etcd, run};
+use harness::{Member, PATIENT, Ports, balsa, etcdctl, free_port, go_etcd, run};
 use hickory_proto::rr::Record;
 
 const TOKEN: &str = "6c007a14875d53d9bf0ef5a6fc0257c8";
@@ -55,7 +55,8 @@ impl Registry {
 
     fn ctl(&self, args: &[&str]) -> String {
         let endpoint = self.ports.endpoint();
-        let all: Vec<&str> = ["--endpoints", &endpoint].into_iter().chain(args.iter().copied()).collect();
+        let all: Vec<&str> =
+            [PATIENT, "--endpoints", &endpoint].into_iter().chain(args.iter().copied()).collect();
         let printed = run(etcdctl(), &all, "");
         assert_eq!(printed.code, Some(0), "{args:?}: {}", printed.err);
         String::from_utf8_lossy(&printed.out).into_owned()

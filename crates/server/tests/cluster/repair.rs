@@ -14,7 +14,7 @@ use super::advice::{advice, wait_gone};
 use harness::cluster::Cluster;
 use harness::load::Load;
 use harness::server::eventually;
-use harness::{WAIT_MAX, balsa, go_etcd, http_get, long_tests_enabled};
+use harness::{PATIENT, WAIT_MAX, balsa, go_etcd, http_get, long_tests_enabled};
 
 /// With snapshots, a member cannot rebuild its database from the WAL.
 const FLAGS: [&str; 2] = ["--auto-repair", "--snapshot-count=50"];
@@ -147,9 +147,9 @@ fn damage_is_reported_by_default_and_nothing_is_changed() {
         cluster.spawn(2);
         wait_state(&cluster, 2, "damaged");
     }
-    let explained = cluster.ctl_of(&[0], &["endpoint", "hashkv", "--cluster", "--explain"]);
+    let explained = cluster.ctl_of(&[0], &["endpoint", "hashkv", "--cluster", "--explain", PATIENT]);
     assert!(String::from_utf8_lossy(&explained.out).contains("fixed"), "{}", explained.err);
-    let printed = cluster.ctl_of(&[0], &["diagnostic"]);
+    let printed = cluster.ctl_of(&[0], &["diagnostic", PATIENT]);
     let report = String::from_utf8_lossy(&printed.out);
     assert!(report.contains("m3 has found that its data is damaged"), "{report}{}", printed.err);
     assert_eq!(report.matches("has found that").count(), 1);

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client, DeleteOptions};
 
 use harness::cluster::Cluster;
-use harness::long_tests_enabled;
 use harness::server::eventually;
+use harness::{PATIENT, long_tests_enabled};
 
 const CLEARED: &str = "cleared the alarm NOSPACE";
 
@@ -130,7 +130,7 @@ fn old_history_gives_way_only_where_the_rule_is_on() {
     on.restart(old_leader);
     eventually("all members accept writes", || (0..3).all(|at| accepts_writes(&on, at)));
     assert!(on.logs().contains(EARLY));
-    let report = String::from_utf8(on.ctl_of(&[0], &["diagnostic"]).out).expect("text");
+    let report = String::from_utf8(on.ctl_of(&[0], &["diagnostic", PATIENT]).out).expect("text");
     assert!(report.contains(EARLY), "{report}");
     on.wait_converged();
 
@@ -140,7 +140,7 @@ fn old_history_gives_way_only_where_the_rule_is_on() {
     }
     for cluster in [&without_retention, &off] {
         cluster.wait_log(0, "With --auto-compaction-minimum");
-        let report = String::from_utf8(cluster.ctl_of(&[0], &["diagnostic"]).out).expect("text");
+        let report = String::from_utf8(cluster.ctl_of(&[0], &["diagnostic", PATIENT]).out).expect("text");
         assert!(report.contains("--auto-compaction-minimum"), "{report}");
     }
 }

@@ -12,7 +12,7 @@ use harness::load::Load;
 use harness::pki::{Identity, TestCa, Usage};
 use harness::replace::replace_all;
 use harness::server::eventually;
-use harness::{CommandOutput, balsa, etcdctl, go_etcd, run};
+use harness::{CommandOutput, PATIENT, balsa, etcdctl, go_etcd, run};
 
 /// Returns the flags for TLS with client certificates between members.
 pub fn peer_flags(authority: &TestCa, member: &Identity) -> Vec<String> {
@@ -53,11 +53,11 @@ fn start(cluster: &mut Cluster) {
     (0..3).for_each(|at| cluster.wait(at));
 }
 
-/// Runs etcdctl over TLS.
+/// Runs etcdctl over TLS. It waits for a busy machine, unless `args` has a timeout.
 fn ctl(cluster: &Cluster, authority: &TestCa, caller: Option<&Identity>, args: &[&str]) -> CommandOutput {
     let endpoints: Vec<String> = cluster.endpoints().iter().map(|at| format!("https://{at}")).collect();
     let (endpoints, ca) = (endpoints.join(","), authority.file());
-    let mut all = vec!["--endpoints", &endpoints, "--cacert", &ca];
+    let mut all = vec![PATIENT, "--dial-timeout=60s", "--endpoints", &endpoints, "--cacert", &ca];
     if let Some(caller) = caller {
         all.extend(["--cert", &caller.cert, "--key", &caller.key]);
     }
@@ -321,7 +321,7 @@ fn status_and_clients_show_who_is_connected_and_who_is_locked_out() {
 
     let other = TestCa::new(cluster.dir.path(), "other");
     eventually("the failures last", || {
-        assert_ne!(ctl(&cluster, &other, Some(&admin), &["get", "a"]).code, Some(0));
+        assert_ne!(ctl(&cluster, &other, Some(&admin), &["--command-timeout=5s", "get", "a"]).code, Some(0));
         text(as_admin(&["status"])).contains("the client refuses the certificate of the member")
     });
     let listed = text(as_admin(&["clients"]));

@@ -2,10 +2,10 @@
 
 use etcd_client::{Client, DeleteOptions, Txn, TxnOp};
 
-use harness::balsa;
 use harness::cluster::Cluster;
 use harness::server::eventually;
 use harness::small_disk::SmallDisk;
+use harness::{PATIENT, balsa};
 
 const LOWERED: &str = "lowered the quota";
 const TOO_SMALL: &str = "the volume of this member cannot hold the quota";
@@ -67,7 +67,7 @@ fn accepts_writes(cluster: &Cluster, at: usize) -> bool {
 }
 
 fn diagnostic(cluster: &Cluster) -> String {
-    String::from_utf8(cluster.ctl_of(&[0], &["diagnostic"]).out).expect("text")
+    String::from_utf8(cluster.ctl_of(&[0], &["diagnostic", PATIENT]).out).expect("text")
 }
 
 #[test]

@@ -8,7 +8,7 @@ use aws_lc_rs::rsa::KeySize;
 use aws_lc_rs::signature::{KeyPair, RsaKeyPair};
 use client::{Client, Error, Options};
 use harness::server::Server;
-use harness::{Member, Ports, balsa, client_options, etcdctl, go_etcd, run};
+use harness::{Member, PATIENT, Ports, balsa, client_options, etcdctl, go_etcd, run};
 use proto::etcdserverpb as pb;
 
 /// Writes an RSA key pair to the files `private` and `public`.
@@ -43,7 +43,8 @@ fn enable_auth(member: &Member) {
         &["auth", "enable"],
     ] {
         let endpoint = member.ports.endpoint();
-        let all: Vec<&str> = ["--endpoints", &endpoint].into_iter().chain(args.iter().copied()).collect();
+        let all: Vec<&str> =
+            [PATIENT, "--endpoints", &endpoint].into_iter().chain(args.iter().copied()).collect();
         let printed = run(etcdctl(), &all, "");
         assert_eq!(printed.code, Some(0), "{args:?}: {}\n{}", printed.err, member.log_tail());
     }
@@ -100,7 +101,7 @@ async fn balsa_and_go_etcd_accept_and_refuse_the_same_tokens() {
     // After a change of users, older tokens are refused.
     for (member, token) in [&ours, &theirs].into_iter().zip(&tokens) {
         let endpoint = member.ports.endpoint();
-        let args = ["--endpoints", &endpoint, "--user", "root:r", "role", "add", "more"];
+        let args = [PATIENT, "--endpoints", &endpoint, "--user", "root:r", "role", "add", "more"];
         assert_eq!(run(etcdctl(), &args, "").code, Some(0));
         let results = use_token(member, token).await;
         // Go etcd 3.5 has another error text.
