@@ -69,7 +69,8 @@ jobs:
       - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - run: cargo package --workspace --locked
+      # Only tests use the harness, so it and its dependency on the fixtures have no version to publish.
+      - run: cargo package --workspace --exclude balsa-harness --locked
 
   products:
     uses: ./.github/workflows/ci.yml
