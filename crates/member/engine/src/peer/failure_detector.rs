@@ -19,11 +19,11 @@ use super::client::{Dialer, Error};
 use super::{Peer, Peers};
 use crate::published_state::Leadership;
 
-/// Limit on the connections to one URL.
-const ATTEMPTS_MAX: usize = 4;
-/// A process that exits closes its sockets one by one, and its listener may be the last. A connection that stays open
-/// for this time shows that the process lives.
+/// A process that exits closes its sockets one by one within this time, and its listener may be the last.
 const EXIT_TIME: Duration = Duration::from_millis(250);
+/// A port is dialed once more for each of these times: when it has passed, or earlier if an attempt ends.
+const REDIAL_DELAYS: [Duration; 4] =
+    [Duration::from_millis(4), Duration::from_millis(16), Duration::from_millis(64), EXIT_TIME];
 /// Interval at which this member checks whether the other sockets of an exiting process have closed.
 const EXIT_INTERVAL: Duration = Duration::from_millis(1);
 
@@ -206,21 +206,32 @@ async fn answers(dialer: &Dialer, addresses: &[SocketAddr], knock: Knock) -> boo
 }
 
 /// Returns whether nothing listens at `url`.
+///
+/// A kernel that closes a listener can drop a handshake in silence, which leaves the connection pending or half open. So
+/// no single attempt shows that the process lives, and they overlap.
 async fn refuses(dialer: &Dialer, url: &str) -> bool {
-    for _ in 0..ATTEMPTS_MAX {
-        match dialer.connect(url, None).await {
-            Err(Error::Dial(_, _, error)) if error.kind() == ErrorKind::ConnectionRefused => return true,
-            Err(Error::Timeout) => return false,
-            // The listener may have been closed during the handshake.
-            Err(_) => {}
-            Ok((mut connection, _)) => {
-                if tokio::time::timeout(EXIT_TIME, connection.read_u8()).await.is_err() {
-                    return false;
-                }
-            }
+    let mut attempts = FuturesUnordered::from_iter([is_refused(dialer, url)]);
+    for delay in REDIAL_DELAYS {
+        if timeout(delay, attempts.next()).await == Ok(Some(true)) {
+            return true;
+        }
+        attempts.push(is_refused(dialer, url));
+    }
+
+    // The last of these attempts may have met the closing listener itself.
+    attempts.any(std::future::ready).await || is_refused(dialer, url).await
+}
+
+/// Dials once. If the connection is accepted, waits for its end, because the listener may end with it.
+async fn is_refused(dialer: &Dialer, url: &str) -> bool {
+    match dialer.connect(url, None).await {
+        Err(Error::Dial(_, _, error)) => error.kind() == ErrorKind::ConnectionRefused,
+        Err(_) => false,
+        Ok((mut connection, _)) => {
+            let _ = timeout(EXIT_TIME, connection.read_u8()).await;
+            false
         }
     }
-    false
 }
 
 #[cfg(test)]
@@ -239,5 +250,25 @@ mod tests {
         assert!(!refuses(&dialer, &url).await, "a paused process");
         tokio::spawn(async move { while listener.accept().await.is_ok() {} });
         assert!(!refuses(&dialer, &url).await, "a proxy that cannot reach the process");
+    }
+
+    #[tokio::test]
+    async fn connection_that_outlives_its_listener_does_not_hide_the_refusal() {
+        let dialer = Dialer::new(&Config::default()).unwrap();
+        // This socket keeps the port from other tests.
+        let reservation = TcpSocket::new_v4().unwrap();
+        reservation.set_reuseport(true).unwrap();
+        reservation.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let address = reservation.local_addr().unwrap();
+
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.set_reuseport(true).unwrap();
+        socket.bind(address).unwrap();
+        let listener = socket.listen(8).unwrap();
+        let accept_one = async move { listener.accept().await.unwrap() };
+
+        let url = format!("http://{address}");
+        let (has_refused, _still_open) = tokio::join!(refuses(&dialer, &url), accept_one);
+        assert!(has_refused);
     }
 }
